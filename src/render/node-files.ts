@@ -22,7 +22,10 @@ import { pinnedEtcdutl } from './own-images.ts';
 import { machinesPlace } from './view/common.ts';
 import { bearer, podUrl } from './view/kubelet.ts';
 
-/** Lists the configuration files of a node's draft. Their content is a function of the `Pki`, because some contain keys or tokens. */
+/**
+ * Lists the configuration files of a node's draft: the part of rendering that needs no keys (`draft-node.ts`). The content of
+ * each file is a function of the `Pki` that is called later, because some files contain keys or tokens.
+ */
 
 /** A file of a node, before its certificates and keys exist. */
 export interface DraftFile extends Omit<NodeFile, 'content' | 'effect'> {
@@ -95,7 +98,7 @@ function adminKubeconfig(input: NodeInput, pki: Pki): string {
   });
 }
 
-/** If the node gets pods by URL, this contains its token: only root and the server may read it. */
+/** If the node gets pods by URL, the configuration contains the token with which the kubelet downloads them, so it is secret. */
 function kubeletConfig({ cluster, node }: NodeInput, config: JsonMap): DraftFile {
   const hasToken = podUrl(cluster, node) !== undefined;
   const withToken = (pki: Pki) =>

@@ -32,7 +32,10 @@ export function imageOf(cluster: Cluster, name: OwnImageName, node?: ClusterNode
   return joinReference(pinOf(cluster, image) ?? image);
 }
 
-/** The entry of `spec.images` that applies. A pin never changes the tag, so it cannot hold back a version. */
+/**
+ * The entry of `spec.images` with the image's tag, so a pin cannot hold back a version. If the cluster file chooses the
+ * repository, a pin from another repository is ignored.
+ */
 export function pinOf({ images }: Pick<Cluster, 'images'>, image: OwnImage): ImageParts | undefined {
   const pin = images.get(image.name)?.find(({ tag }) => tag === image.tag);
   return image.hasOwnRepository && pin?.repository !== image.repository ? undefined : pin;
@@ -100,6 +103,7 @@ export function ownImages(cluster: Cluster): readonly OwnImage[] {
   ]);
 }
 
+/** The images, other than etcd and pause, of a cluster that has a control plane. */
 function namesWithApi({ proxy, dns, networking, loadBalancer, monitoring }: Cluster): readonly OwnImageName[] {
   const names: OwnImageName[] = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler'];
   if (!proxy.disabled) names.push('kube-proxy');
@@ -136,6 +140,7 @@ export function missingPins(
 
   return (images ?? ownImages(cluster)).flatMap((image) => {
     const pins = cluster.images.get(image.name);
+    // no error if the user does not pin this image at all, if its reference already has a digest, or if a pin matches
     if (!pins || image.digest || pinOf(cluster, image)) return [];
 
     const sameTag = pins.find(({ tag }) => tag === image.tag);
@@ -162,7 +167,8 @@ const SELECTING_FIELDS = [
 ];
 
 function pinHint({ spec, upgradedFrom }: Cluster, { name }: OwnImage): string {
-  // after a manual edit of the version, `apply` adds this field, which keeps the previous etcd, before the file has it
+  // If the user has edited the version manually, `apply` assumes `spec.upgrade.from`, which keeps the previous etcd image. The
+  // cluster file may not have that field yet, so `images pin` needs it as an option to select the same image.
   const from = name === 'etcd' && upgradedFrom ? ` --set spec.upgrade.from=${upgradedFrom.text}` : '';
   const hasOption = SELECTING_FIELDS.some((field) => at(spec, field.split('.'))?.origin.kind === 'option');
   return `run ${suggest(`bootstrap images pin${from}`)}${hasOption ? ' with the same --set' : ''}`;

@@ -75,6 +75,7 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
   const nodes = drafts.map((draft) => nodeOutput(draft, pki, known));
   // the etcd member of a replaced node joins the running cluster, instead of bootstrapping a new one
   const { replacement } = pki;
+  // nodes whose list of pods by URL contains a pod that the kubelet would reject
   const withInvalidList = drafts
     .filter(({ staticPods }) =>
       staticPods.some(({ via, isStopped, isInvalid }) => via === 'http' && isInvalid && !isStopped),

@@ -8,8 +8,9 @@ import { type SecretScope, SecretSearch } from '../util/secret-search.ts';
 import { sha256 } from '../util/sha256.ts';
 
 /**
- * Finds the secrets of a cluster in what is rendered. Templates only quote a value, so its text can be searched for. Flags and
- * variables keep their names, so they are recognized like those in any other file.
+ * Finds the user's secrets in rendered files, and marks those files. There are two kinds. A "secret value" is an entry of
+ * `cluster.secrets`: templates only quote it, so its text can be searched for. A "secret setting" is a flag, variable or URL
+ * that is recognized by its name or form, as in any other file.
  */
 
 const searches = new WeakMap<Cluster['secrets'], SecretSearch>();
@@ -33,14 +34,14 @@ const hasSecretSettings = (cluster: Cluster): boolean =>
 /** Whether a text that is meant for the API has a secret value. */
 export const quotesSecretValue = (cluster: Cluster, text: string): boolean => countIn(cluster, text, 'everywhere') > 0;
 
-/** For the manifest of one of the user's pods. */
+/** Whether the manifest of one of the user's pods contains a secret value or a secret setting. */
 export function podHasSecret(cluster: Cluster, manifest: JsonMap): boolean {
   return countIn(cluster, jsonText(manifest), 'asValues') > 0 || isSecret({ kind: 'object', data: manifest });
 }
 
 /**
- * For a file of `files` or `staticPods`.
- * @param hasSecret it has one, even if it has no secret value
+ * Marks a file of `spec.files` or `spec.staticPods` that contains secrets.
+ * @param hasSecret the caller has found a secret in it, so it is marked even if it contains no secret value
  */
 export function markUserFile<T extends Pick<NodeFile, 'content' | 'sensitive'>>(
   cluster: Cluster,
@@ -52,7 +53,10 @@ export function markUserFile<T extends Pick<NodeFile, 'content' | 'sensitive'>>(
   return hasSecret ? { ...file, isOfUser: true } : file;
 }
 
-/** For all other files. They have words such as `kube-system` whether or not a secret is the same. */
+/**
+ * Marks a generated file that contains secrets, and makes it private. Only distinctive secret values are searched for
+ * (`everywhere`): such a file contains words like `kube-system` anyway, even if a secret happens to be the same word.
+ */
 export function markSecrets(cluster: Cluster, file: NodeFile): NodeFile {
   if (file.sensitive || file.isOfUser) return file;
 
@@ -61,7 +65,7 @@ export function markSecrets(cluster: Cluster, file: NodeFile): NodeFile {
   if (!secrets && !hasSecretSetting) return file;
 
   const marked: NodeFile = { ...file, ...(secrets && { secrets }), ...(hasSecretSetting && { hasSecretSetting }) };
-  // HAProxy reads its configuration without root
+  // HAProxy does not run as root, so it could not read a private file
   return file.path.endsWith('/haproxy.cfg') ? marked : withPrivateMode(marked);
 }
 
@@ -74,6 +78,7 @@ export function withSecretDigests(cluster: Cluster, text: string): string {
   const withoutValues = cluster.secrets.length ? searchOf(cluster).replace(text, 'everywhere', digestOf) : text;
   if (!hasSecretSettings(cluster)) return withoutValues;
 
+  // the filter skips the digests that were inserted above
   const settings = secretsInText(withoutValues, true).filter((secret) => !/^secret-[\da-f]{4}$/.test(secret));
   return settings.length ? new SecretSearch(settings).replace(withoutValues, 'asValues', digestOf) : withoutValues;
 }

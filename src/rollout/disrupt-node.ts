@@ -51,7 +51,7 @@ export interface DisruptiveStep {
   readonly isAlreadyApplied?: boolean;
   /** @throws BootstrapError if the node has changed since the plan was made */
   readonly verify?: () => Promise<void>;
-  /** Whether a repair is still needed after the gates, which can wait for hours. The cluster is checked again after it. */
+  /** Whether a repair is still needed after the gates, which can wait for hours. If so, the cluster is checked once more. */
   readonly isNeeded?: (() => Promise<boolean>) | undefined;
   /** Evicts its pods. That can take long, so the cluster is checked before and after it. */
   readonly drain?: ((permit: Permit) => Promise<void>) | undefined;
@@ -109,7 +109,7 @@ export interface Action {
   readonly onReady?: () => Promise<void>;
   /** Timeout for the node to become ready. */
   readonly seconds: number;
-  /** After the timeout, the next action runs anyway. */
+  /** After the timeout, the next action runs anyway, unless a check has reported a permanent failure. */
   readonly mayTimeOut?: boolean;
   readonly pauseMs?: number;
   /** Reports changes in the API that `isReady` depends on. */

@@ -108,6 +108,7 @@ export async function drainNode(
 
   /** @returns the pods that are still there */
   const evictAll = async (nodeObject: Node, evictable: readonly Pod[]) => {
+    // budgets are awaited only before the first eviction, which sets `initialUids`, and not if the node's kubelet is down anyway
     const checksBudgets = options.awaitsBudgets && !initialUids && !hasStoppedReporting(nodeObject);
     const blocked = checksBudgets ? await blockedPods(api, evictable.filter(isEvictedFirst), signal) : [];
     if (blocked.length) return blocked;
@@ -194,7 +195,7 @@ export async function setTaint(
     if (!node || uidOf(node) !== uid) return;
 
     const others = (node.spec?.taints ?? []).filter(({ key }) => key !== taint.key);
-    // all taints are one field, so the version prevents overwriting those that a controller has just set
+    // the patch replaces all taints, so the resourceVersion prevents overwriting those that a controller has just set
     const metadata = { resourceVersion: node.metadata?.resourceVersion ?? '' };
     const body = { metadata, spec: { taints: isSet ? [...others, taint] : others } };
     const response = await patchObject(api, PATHS.nodes.named(name), body, retryFor(30, signal));
@@ -318,7 +319,10 @@ export async function patchNode(api: ApiClient, node: string, what: string, body
 export const isEvictable = (pod: Pod): boolean =>
   !isMirrorPod(pod) && !isFinished(pod) && controllerOf(pod)?.kind !== 'DaemonSet';
 
-/** The budget of Longhorn's instance manager is only deleted after the other pods have released their volumes. */
+/**
+ * False for Longhorn's instance manager. Its PodDisruptionBudget is only deleted after the other pods have released their
+ * volumes, so waiting for it before the first eviction would never end.
+ */
 const isEvictedFirst = (pod: Pod): boolean => pod.metadata?.labels?.['longhorn.io/component'] !== 'instance-manager';
 
 function toleratesCordon(pod: Pod): boolean {

@@ -16,7 +16,9 @@ import type { RevisionStep, StepContext, StepWithPermit } from './step.ts';
 /** Seconds for which a commit or rollback is retried on an unreachable node. */
 const COMMIT_RETRY_SECONDS = scaled(60);
 
-/** The end of a hint such as "run `bootstrap apply` to resume", which says when the node rolls back. Empty without a timer. */
+/**
+ * Text to append to a hint such as "run `bootstrap apply` to resume": when the node rolls back otherwise. Empty without a timer.
+ */
 export const rollbackHint = (node: string, confirmSeconds: number): string =>
   confirmSeconds ? `; otherwise ${node} automatically rolls back within ${confirmSeconds} s` : '';
 

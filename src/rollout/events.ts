@@ -6,7 +6,7 @@ export type ApplyEvent =
   /** Workers, after the control-plane nodes: first one, then `atOnce` in parallel. */
   | { readonly kind: 'worker-order'; readonly nodes: readonly string[]; readonly atOnce: number }
   | { readonly kind: 'staged'; readonly node: string; readonly revision: number }
-  /** Failing preflight checks that delay a step. */
+  /** The safety checks before a step (gates) that still fail, and delay it. */
   | { readonly kind: 'gate'; readonly node: string; readonly pending: readonly string[] }
   | { readonly kind: 'leader-moved'; readonly node: string; readonly to: string }
   /** The new state of the node's etcd member. */

@@ -16,7 +16,8 @@ export function firewallQuestions(cluster: Cluster, node: ClusterNode): Firewall
   const { firewallSources } = cluster.networking;
   const firewalls: FirewallQuestions['firewalls'][number][] = [];
   const opensFirewalld = cluster.packages?.openFirewalld;
-  // our rules would block new sources, so they follow the field even if the user has taken over the other ports
+  // `restricted` stands for a firewalld in which bootstrap has restricted ports before. Those rules would block new sources, so
+  // they follow `firewallSources` even if the user has taken over the other ports.
   if (opensFirewalld || firewallSources) firewalls.push(opensFirewalld && firewallSources ? 'firewalld' : 'restricted');
   if (firewallSources) firewalls.push('ufw');
   return firewalls.length
@@ -30,14 +31,17 @@ export interface SourceRule {
   readonly text: string;
   /** `2379/tcp` */
   readonly port: string;
-  /** A network or an address that it admits; `any` for an earlier rule of ufw; `others` if it rejects all that no rule admits. */
+  /**
+   * The network or address that the rule admits. `any`: a ufw rule without a source, which opens the port to all. `others`: a
+   * firewalld rule that rejects all sources that no other rule admits.
+   */
   readonly source: string;
 }
 
 interface RuleChange {
   readonly add: readonly SourceRule[];
   readonly remove: readonly SourceRule[];
-  /** The new record of the admitted sources; undefined if the record on the node is up to date. */
+  /** The new content of the file in which the node records its admitted sources; undefined if that file is up to date. */
   readonly record: readonly string[] | undefined;
 }
 
@@ -58,8 +62,8 @@ export const isChange = ({ add, remove, record }: RuleChange): boolean =>
 
 /**
  * Compares the rules of a node with the cluster file. Pure.
- * @param registered the addresses of all Nodes: with `interface`, the cluster file lacks those of pools and of leaving nodes. If they are
- *   unknown, all admitted sources are kept
+ * @param registered the addresses of all Nodes in the API. With `firewallSources: interface` they are admitted too, because the
+ *   cluster file lacks those of pools and of leaving nodes. By default, the sources that the node admits now
  */
 export function firewallChanges(
   cluster: Cluster,
@@ -71,13 +75,15 @@ export function firewallChanges(
   const discovered = firewallSources === 'interface' ? [...report.networks, ...registered] : [];
   const sources = outermost([...discovered, ...admittedSources(cluster)]);
   const found = report.rules.flatMap(({ text }) => readRule(text) ?? []);
+  // a ufw rule without a source only counts as ours if its port is one that must be restricted
   const own = found.filter(({ port, source }) => source !== 'any' || restrictedPorts(cluster, node).includes(port));
   const foreign = report.rules.map(({ text }) => text).filter((text) => !own.some((rule) => rule.text === text));
   const desired = wantedRules(cluster, node, report, { sources, own, foreign });
 
   const complete = new Set(report.rules.filter(({ isPartial }) => !isPartial).map(({ text }) => text));
   const missing = desired.filter(({ text }) => !complete.has(text));
-  // at first boot, a node also admits the single addresses within its network
+  // At first boot, a node also gets rules for single addresses. If the desired sources cover them, they are harmless, and are
+  // kept.
   const isRedundant = ({ port, source }: SourceRule) =>
     report.firewall === 'firewalld' && desired.some((rule) => rule.port === port) && isCovered(source, sources);
   const outdated = own.filter((rule) => !desired.some(({ text }) => text === rule.text) && !isRedundant(rule));
@@ -85,7 +91,7 @@ export function firewallChanges(
   const isManaged = desired.length > 0;
   const exposing = foreign.filter((text) => portsOpenToAll(text, restrictedPorts(cluster, node)).length);
   if (!isManaged) {
-    // a firewall that was not checked keeps its rules
+    // no rule is desired, so ours are removed. The record is cleared too, unless the firewall was not checked
     const isChecked = report.firewall !== undefined || report.isStopped;
     // the rules that reject go first
     const remove = outdated.toSorted((a, b) => Number(b.source === 'others') - Number(a.source === 'others'));
@@ -94,7 +100,7 @@ export function firewallChanges(
   }
 
   const isRecorded = sources.every((source) => isCovered(source, report.record));
-  const recordsMore = report.record.some((source) => !isCovered(source, sources));
+  const hasOutdatedRecord = report.record.some((source) => !isCovered(source, sources));
   return {
     opening: {
       add: missing.filter(({ source }) => source !== 'others'),
@@ -104,7 +110,7 @@ export function firewallChanges(
     closing: {
       add: missing.filter(({ source }) => source === 'others'),
       remove: outdated,
-      record: recordsMore ? sources : undefined,
+      record: hasOutdatedRecord ? sources : undefined,
     },
     isManaged,
     exposing,
@@ -130,6 +136,7 @@ function wantedRules(
   // if ufw has none of our rules, the user manages it
   if (!own.length) return [];
 
+  // a port is left to the user if only the user's rules mention it
   const isOurs = (port: string) =>
     own.some((rule) => rule.port === port) || !foreign.some((text) => namesTraffic(text, `port=${port}`));
   const traffic = ports.filter(isOurs).map((port) => `port=${port}`);

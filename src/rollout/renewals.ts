@@ -30,7 +30,7 @@ export function findRenewedPaths(changes: readonly FileChange[], newer: 'before'
   const renewed = rewritten
     .filter((change) => isRenewedCertificate(change, newer))
     .map(({ path }) => certificateAndKey(rewritten, path))
-    // the process of the other revision may run as a different user
+    // a pair whose owner or mode changes does not count: after a rollback, the process may run as a user who cannot read it
     .filter((pair) => pair.every(keepsPermissions))
     .flat();
 

@@ -80,7 +80,7 @@ async function readFilesOf(node: ManagedNode, facts: NodeFacts, revision: NodeFi
       ...(file.secrets && { secrets: file.secrets }),
     };
     if (content) return { ...common, content, sensitive: file.sensitive };
-    // only the node has the content
+    // the file differs from the revision and was not read, so only its digest is known here
     return { ...common, content: Buffer.alloc(0), sha256: digest, sensitive: true };
   });
   const current = makeNodeFiles(node.name, revision.directories, actualFiles);
@@ -97,6 +97,7 @@ async function readFilesOf(node: ManagedNode, facts: NodeFacts, revision: NodeFi
 export function isRenewal({ kind, path, effect, rewritten, diff }: FileChange): boolean {
   if (kind === 'remove') return false;
 
+  // diffs hide the digests in a manifest, so an empty diff means that only those have changed
   const onlyRestartsPod = effect.kind === 'manifest' && diff === '';
   return !rewritten || isOfPki(path) || onlyRestartsPod;
 }

@@ -24,8 +24,9 @@ const hasTestFailure = (pending: readonly Pending[]): boolean =>
   pending.some((each) => typeof each !== 'string' && each.code === 'not-working');
 
 /**
- * A node that fails only its tests still serves, so the cluster may depend on it.
- * @returns why a rollback is unsafe
+ * Checks whether the cluster can do without the node during a rollback. A node that fails only its tests still serves, so the
+ * cluster may depend on it.
+ * @returns why a rollback is unsafe; undefined if it is safe
  */
 async function findRollbackBlocker(checks: NodeChecks): Promise<string | undefined> {
   try {

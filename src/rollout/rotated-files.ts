@@ -118,6 +118,7 @@ function withPodParts(
   const next = readManifest(fileAt(desired, manifest.path)?.content ?? '');
   if (!pod || !next || sameJson(partsOf(pod, optional), partsOf(next, optional))) return manifest;
 
+  // the desired manifest is preferred if it differs only in these parts; otherwise they are merged into the current one
   const withoutParts = (each: JsonMap) => withParts(each, { flags: [], mounts: [], volumes: [] }, optional);
   const changed = restampPod(withParts(pod, partsOf(next, optional), optional));
   return asDesired(manifest, files, desired, withoutParts) ?? { ...manifest, content: Buffer.from(emitYaml(changed)) };

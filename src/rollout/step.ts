@@ -97,7 +97,7 @@ export interface NodeChecks {
   isReadyAsBefore(): Promise<CheckResult<FailedCheck>>;
 }
 
-/** Whether a node that is ready has broken something that worked before. */
+/** Functional tests, which find out whether a node that is ready has broken something that worked before. */
 export interface NodeTests {
   /** Whether this node must pass its tests before other nodes of its kind change. */
   isCanary(node: string): boolean;
@@ -185,7 +185,7 @@ export function buildRevisionActions(given: StepContext, checks: NodeChecks, ste
   return { actions, commit, recover: (error) => recoverStep(context, checks, step, error) };
 }
 
-/** An interrupted run may also have drained the node. */
+/** Uncordons the node if this run has drained it, or if an interrupted run may have. */
 async function uncordonIfDrained({ drains }: StepContext, { node, plan }: RevisionStep): Promise<void> {
   if (plan.staleState?.drains || plan.unfinished || plan.cpuStateAtRisk) await drains?.uncordon(node.name);
 }
@@ -241,7 +241,10 @@ export function buildTestAction(tests: NodeTests, node: ManagedNode): Action {
   };
 }
 
-/** The additional seconds for `--shutdown-delay-duration` of the old kube-apiserver, or of the new one after an interruption. */
+/**
+ * The extra seconds that a step needs for `--shutdown-delay-duration`: the longer of the running kube-apiserver's delay and the
+ * desired one. After an interrupted run, the desired kube-apiserver may be the one that must stop.
+ */
 export const getShutdownDelaySeconds = ({
   node: { fileSet },
   plan: { pods },
@@ -311,7 +314,7 @@ export function listRestartScopes({
   plan,
   hasRollbackTarget,
 }: Pick<RevisionStep, 'plan' | 'hasRollbackTarget'>): readonly RestartScope[] {
-  // pods that only start may depend on pods that the restarted kubelet stops
+  // if pods only start, there is a single scope: they may have to wait for pods that only the restarted kubelet stops
   const replacesPods =
     hasRollbackTarget && (hasActivationStarted(plan) || plan.pods.some(({ kind }) => kind !== 'start'));
   const restartsKubelet = plan.kubelet === 'restart' || plan.kubelet === 'reload';

@@ -42,7 +42,7 @@ export interface Surveyed {
   /** All control-plane nodes in the order of the cluster file. */
   readonly nodes: readonly string[];
   readonly hasOwnEtcd: boolean;
-  /** Without it, members with a removed CA count as members that do not respond. */
+  /** The CAs that the cluster trusts or has removed. Without this, a member with a removed CA only seems not to respond. */
   readonly trust?: ClusterTrust;
 }
 
@@ -201,5 +201,6 @@ export function findBlockers(
   return blockers;
 }
 
+/** The files of the node's last confirmed revision; undefined if it has none. */
 export const currentRevisionFiles = async ({ node, plan: { currentRevision } }: PlannedNode) =>
   currentRevision === undefined ? undefined : revisionFiles(node.agent, currentRevision);

@@ -113,7 +113,7 @@ async function findToken(api: ObjectApi, id: string): Promise<CreatedToken | und
   return { id, token: `${id}.${value('token-secret')}`, expires: value('expiration') || undefined, isNew: false };
 }
 
-/** @param ttl in seconds; 0 = forever */
+/** Whether the token stays valid for at least `ttl` seconds from now; a `ttl` of 0 means forever. */
 const lasts = ({ expires }: CreatedToken, { ttl, now }: Pick<TokenOptions, 'ttl' | 'now'>): boolean =>
   expires === undefined || (ttl > 0 && Date.parse(expires) >= now.getTime() + ttl * 1000);
 
@@ -241,7 +241,7 @@ const base64 = (text: string): string => Buffer.from(text).toString('base64');
 
 const LETTERS = 'abcdefghijklmnopqrstuvwxyz0123456789';
 
-/** Discards bytes above the limit, so that all characters are equally likely. */
+/** Random lower-case letters and digits. The highest byte values are discarded, so that all characters are equally likely. */
 function randomWord(length: number, random: (size: number) => Buffer): string {
   const limit = 256 - (256 % LETTERS.length);
   let text = '';

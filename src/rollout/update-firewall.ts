@@ -9,7 +9,8 @@ import { type FirewallChanges, firewallChanges, isChange, type SourceRule } from
 export type FirewallStep = 'opening' | 'closing';
 
 /**
- * Reads the rules of a node, and changes them for spec.networking.firewallSources. Closing includes what is left of the opening.
+ * Reads the rules of a node, and changes them for spec.networking.firewallSources. `opening` admits new sources, and `closing`
+ * blocks the others. `closing` first makes any opening changes that are still missing.
  * @param registered see `firewallChanges`
  * @throws BootstrapError if the firewall does not take the change
  */
@@ -34,7 +35,7 @@ export async function updateFirewall(
     if (record) await remote.record(record);
   }
 
-  // firewall-cmd reports success if it has changed any of several rules
+  // the rules are read again, because firewall-cmd reports success if it has changed any of several rules
   const remaining = firewallChanges(cluster, node, await remote.inspect(), registered)[step];
   if (!isChange(remaining)) return;
   const hint =

@@ -9,8 +9,9 @@ import { apiServerFlag, runsApiServer } from './releases.ts';
 import type { HeldPlace, Running } from './running.ts';
 
 /**
- * Rules that keep the API reachable for its clients: at the same names, virtual IP address and port, and through the
- * local load balancers.
+ * Rules that keep the API reachable for its clients: at the same names, virtual IP address and port, and through the local load
+ * balancers. `now` and `wanted` are a node's current and desired settings. `held` is the virtual IP address and port that its
+ * kube-vip or keepalived provides.
  */
 
 /**
@@ -23,6 +24,7 @@ export const endpoints = ({ controlPlane }: Pick<ProcessChange, 'controlPlane'>)
     if (!known) return [];
 
     const former = wanted.reachable.endpoints?.former ?? [];
+    // the user has removed this previous endpoint on purpose
     const isDropped = (place: HostPort) =>
       former.some((each) => each.dropped !== undefined && sameEndpoint(each, place));
     const losesName = ({ host }: HostPort) => isFor(now.reachable.names, host) && !isFor(wanted.reachable.names, host);
@@ -47,21 +49,22 @@ export const heldAddress: Rule<ProcessChange> = ({ controlPlane, unseen, readyAp
   if (hasMoved && !readyApis.size && !unseen.length) return [];
 
   const changing = controlPlane.find(({ now, wanted }) => now.held && !isHeldAsBefore(now.held, wanted.held));
-  const now = changing?.now.held;
+  const current = changing?.now.held;
   const next = changing?.wanted.held;
-  if (!now) return [];
+  if (!current) return [];
 
   const field = 'spec.loadBalancer';
-  const place = formatHostPort(now);
+  const place = formatHostPort(current);
   // the user has removed the load balancer manually from one node, as the hint of the error recommends
-  const isReleased = controlPlane.some(({ now: { held } }) => !held || !sameEndpoint(held, now));
-  if (!keepsResponding(now, next) && !isReleased) {
+  const isReleased = controlPlane.some(({ now: { held } }) => !held || !sameEndpoint(held, current));
+  if (!keepsResponding(current, next) && !isReleased) {
     const then = next === undefined ? 'nothing would respond there' : `it would use ${formatHostPort(next)}`;
-    return [{ field, message: `clients connect to the API at ${place}, which ${now.by} provides; afterwards ${then}` }];
+    return [{ field, message: `clients connect to the API at ${place}, which ${current.by} provides; afterwards ${then}` }];
   }
 
-  if (now.by === next?.by || !unseen.length) return [];
-  const message = `${unseen.join(', ')} cannot be checked, and would return with ${now.by}, which takes ${place} from the other nodes`;
+  // a switch between kube-vip and keepalived must reach all nodes, or both would claim the address
+  if (current.by === next?.by || !unseen.length) return [];
+  const message = `${unseen.join(', ')} cannot be checked, and would return with ${current.by}, which takes ${place} from the other nodes`;
   const hint =
     'wait until it is reachable. If it is permanently lost, remove it from the cluster file, and wipe its disk before it is connected to the network again';
   return [{ field, message, hint }];

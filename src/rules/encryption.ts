@@ -34,8 +34,9 @@ type EncryptionChange = Pick<DataChange, 'encryption' | 'running' | 'retired' | 
 
 /**
  * During a rollout some kube-apiservers have the new files and some the old ones. Each must be able to decrypt what the others
- * write and everything stored in etcd. The phases of a key rotation ensure this (src/pki/secrets/encryption.ts: writingsIn). The stored
- * data is checked in etcd itself, because an etcd restore or a node rollback may have brought back old encryption keys.
+ * write and everything stored in etcd. The phases of a key rotation ensure this (src/pki/secrets/encryption.ts: writingsIn). The
+ * stored data is checked in etcd itself, because an etcd restore or a node rollback may have brought back old keys. A "retired"
+ * provider is one that a rotation has removed.
  */
 export const encryption: AsyncRule<EncryptionChange> = async (change) => {
   const apiServers = [...change.running].filter(([, each]) => runsApiServer(each));
@@ -46,6 +47,7 @@ export const encryption: AsyncRule<EncryptionChange> = async (change) => {
       for (const resource of new Set([...desiredLists.keys(), ...currentLists.keys()])) {
         const desired = providersOf(desiredLists, resource);
         const current = providersOf(currentLists, resource);
+        // `other` can be `node` itself, with the files that it has now
         const pair = { resource, node, desired, other, current };
         problems.push(...unreadableByOther(change, pair), ...(await unreadableByUpdated(change, pair)));
       }

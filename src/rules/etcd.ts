@@ -65,7 +65,8 @@ export const storedData: Rule<ProcessChange & Pick<DataChange, 'rollback'>> = (c
     const to = storeOf(wanted);
     if (!from || !to) return [];
 
-    // a setting that any node already runs with belongs to an interrupted change, which may be resumed or reverted
+    // A change is only rejected if neither this node nor any other already runs with the desired setting. If one does, an
+    // earlier change was interrupted, and it may be resumed or reverted.
     const isNewToCluster = (hasDesiredSetting: (store: Store) => boolean) =>
       !hasDesiredSetting(from) && !isAlreadyInUse(change, (running) => hasDesiredSetting(storeOf(running) ?? from));
     const rejections: Rejection[] = [];

@@ -57,6 +57,7 @@ export async function blockedNodes(given: Firewalls & FirewallOptions): Promise<
   const changing = [...joining.map(({ name }) => name), ...(given.updated ?? [])];
   const others = objects.filter((object) => !changing.some((name) => isObjectOf(object, name)));
   const { firewalls, unknown } = await given.read(others);
+  // a replaced node whose new machine gets another address
   const moved = joining.find((node) => node.name === given.replaced && !isRegistered(node));
   return [
     ...(moved ? uncheckedMembers(cluster, unknown, moved) : []),
@@ -93,6 +94,7 @@ function networksOf({ cluster, pool }: PoolFirewalls): readonly string[] {
   return pool.nodeSubnets.length || typeof configured !== 'object' ? pool.nodeSubnets : configured;
 }
 
+/** Whether this is the Node of the node with that name in the cluster file. */
 export const isObjectOf = (object: Node, name: string): boolean => nameOf(object) === name.toLowerCase();
 
 const namesOf = (firewalls: readonly Firewall[]): string => listed(firewalls.map(({ node }) => nameOf(node)));

@@ -17,6 +17,7 @@ export interface NodeWithDisks {
   readonly disks: Json | undefined;
 }
 
+/** Rejects new eviction thresholds that the disks of the node have already crossed. */
 export function crossedThresholds({ node, now, wanted, disks }: NodeWithDisks): readonly Rejection[] {
   return listCrossedThresholds(disks, asSettings(now), asSettings(wanted)).map((signal) => ({
     field: 'spec.kubelet.config.evictionHard',
@@ -59,6 +60,7 @@ export interface RecoveredKubelet {
   readonly desired: JsonMap | undefined;
   /** The changed lines of its drop-in. */
   readonly flagDiff: string;
+  /** The new settings invalidate the state that the kubelet keeps for its pods, such as that of its CPU manager. */
   readonly hasStaleState: boolean;
   /** The cluster file is unchanged, and the recovery reverts an edit on the node. */
   readonly isEditedOnNode: boolean;

@@ -10,7 +10,10 @@ import { INPUTS_DIGEST } from '../render/manifests/stamp.ts';
 import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../util/json.ts';
 import { count, groupByKey, listed, oneLine } from '../util/text.ts';
 
-/** Why a manifest is regenerated. Rotations, `render`, plans and reviews all take their reasons from here. */
+/**
+ * Explains why a manifest is regenerated, which restarts its pod. Rotations, `render`, plans and reviews take their reasons from
+ * here.
+ */
 
 /** A desired file of a node that differs from the previous one. */
 export interface ChangedFile {
@@ -78,7 +81,7 @@ export const OTHER_INPUTS = 'it reads other files at startup';
 function inputReasons(pod: string, changed: readonly ChangedFile[]): readonly string[] {
   const inputs = changed.filter(({ file: { effect } }) => effect.kind === 'pods' && effect.pods.includes(pod));
   const paths = new Set(inputs.map(({ file }) => file.path));
-  // a certificate stands for its key, because only some commands can compare keys
+  // a key is not named if its certificate changes too, so that commands that cannot compare keys give the same reasons
   const named = inputs.filter(
     ({ file: { path } }) => !path.endsWith('.key') || !paths.has(path.replace(/key$/, 'crt')),
   );
@@ -155,9 +158,9 @@ export function describeManifests(changes: readonly ManifestChange[]): readonly 
 }
 
 function fieldReasons(before: JsonMap, after: JsonMap): readonly string[] {
-  const namesContainers = [before, after].some((manifest) => listAt(manifest, 'spec', 'containers').length > 1);
-  const old = new Map(fieldsOf(before, namesContainers));
-  const now = new Map(fieldsOf(after, namesContainers));
+  const prefixesContainerName = [before, after].some((manifest) => listAt(manifest, 'spec', 'containers').length > 1);
+  const old = new Map(fieldsOf(before, prefixesContainerName));
+  const now = new Map(fieldsOf(after, prefixesContainerName));
   const changed = [...new Set([...old.keys(), ...now.keys()])].filter(
     (name) => !sameJson(old.get(name), now.get(name)),
   );
@@ -184,10 +187,10 @@ function fieldReasons(before: JsonMap, after: JsonMap): readonly string[] {
 }
 
 /** The fields of a pod and its containers, with each flag and each environment variable. */
-function* fieldsOf(manifest: JsonMap, namesContainers: boolean): Generator<readonly [string, Json]> {
+function* fieldsOf(manifest: JsonMap, prefixesContainerName: boolean): Generator<readonly [string, Json]> {
   for (const container of listAt(manifest, 'spec', 'containers').filter(isMap)) {
     const { command: _, args: __, env: ___, ...fields } = container;
-    const prefix = namesContainers ? `${textAt(container, 'name')}: ` : '';
+    const prefix = prefixesContainerName ? `${textAt(container, 'name')}: ` : '';
     for (const [flag, values] of valuesByName(flagsIn(wordsOf(container))))
       yield [`${prefix}--${flag}`, values.join(', ')];
     for (const variable of listAt(container, 'env')) yield [`${prefix}env ${textAt(variable, 'name')}`, variable];

@@ -79,6 +79,7 @@ export function subnetsInUse({ desired, serviceAddress, podSubnet, nodes = [] }:
 /** Checks the subnets that a rollback would restore. They are read from the component flags of the previous revision. */
 export async function earlierSubnets(change: LiveChange): Promise<readonly Rejection[]> {
   const { controlPlane, rollback, appliesObjects } = change;
+  // if API objects are applied too, `subnetsInUse` judges the subnets
   if (!rollback || appliesObjects) return [];
 
   const rejectionsPerNode = controlPlane.map(async ({ now, wanted, hasServed }) => {
@@ -91,8 +92,8 @@ export async function earlierSubnets(change: LiveChange): Promise<readonly Rejec
     const nodes = await change.listNodes();
     const rejections = [...services, ...podRejections(nodes, to)];
 
-    // if only some Nodes lack a pod range, the previous subnet is exhausted. They may get a range from the new subnet before
-    // the node's rollback timer fires, and the timer cannot check that
+    // If some Nodes have a pod range and others have none, the previous subnet has run out of ranges. The others may get one
+    // from the new subnet before the node's rollback timer fires. The timer cannot check that, so the rollback is rejected now.
     const withoutRange = hasServed ? nodes.filter(({ spec }) => !spec?.podCIDRs?.length).map(nameOf) : [];
     const isExhausted = withoutRange.length > 0 && withoutRange.length < nodes.length;
     if (isExhausted) {
@@ -105,7 +106,10 @@ export async function earlierSubnets(change: LiveChange): Promise<readonly Rejec
   return (await Promise.all(rejectionsPerNode)).find((rejections) => rejections.length) ?? [];
 }
 
-/** @param previous the last rendered text of an API object that has changed since */
+/**
+ * The networks according to the API objects that were rendered before.
+ * @param previous returns the last rendered text of an API object that has changed since
+ */
 export function networkInRendered(
   previous: (object: string) => string | undefined,
   desired: Networking,

@@ -15,7 +15,10 @@ import { asProcessChange, type FileComparison } from './without-apply.ts';
 export interface NewMachines extends FileComparison {
   /** `host:port` of the API, for the machines; undefined without an API. */
   readonly endpoint: { readonly installed: string; readonly desired: string } | undefined;
-  /** Whether the API has recorded these encryption keys and control-plane nodes. Left out if the files show the installed keys. */
+  /**
+   * Whether the desired encryption keys and control-plane nodes are those that the last `apply` has recorded in the API. Left
+   * out if the files show the installed keys, so that no record is needed.
+   */
   readonly isRecorded?: boolean;
 }
 

@@ -12,8 +12,8 @@ import type { Running } from './running.ts';
  */
 
 /**
- * Rejects a new node name. NodeRestriction allows a kubelet to register only with the name in its certificate, which it
- * renews automatically.
+ * Rejects a new node name. NodeRestriction allows a kubelet to register only with the name in its certificate, and the kubelet
+ * keeps that name when it renews the certificate.
  */
 export const nodeName: Rule<ProcessChange> = ({ controlPlane, running }) =>
   controlPlane.flatMap(({ now, wanted }): readonly Rejection[] => {
@@ -65,6 +65,7 @@ function socketOf({ kubelet }: Running): string | undefined {
 /** A kube-apiserver rejects tokens of an unknown issuer or key with 401. That would affect all pods at once. */
 export const serviceTokens: Rule<ProcessChange> = (change) =>
   change.controlPlane.flatMap(({ node, now, wanted }): readonly Rejection[] => {
+    // values that a node already runs with belong to an interrupted change, which may be resumed
     const isNewToCluster = (values: (running: Running) => readonly string[]) =>
       !isAlreadyInUse(change, (running) => values(running).join() === values(wanted).join());
     const rejections: Rejection[] = [];

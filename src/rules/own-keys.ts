@@ -99,7 +99,8 @@ export function findLostKeys(now: Running, desired: Running): readonly LostKey[]
     (findKeys(before, resource) ?? UNENCRYPTED).flatMap(({ provider, digest }, i) => {
       const sameName = (findKeys(after, resource) ?? UNENCRYPTED).filter((key) => key.provider === provider);
       if (sameName.some((key) => key.digest === digest)) return [];
-      // an unlisted resource has no writer, so that it may be encrypted in one step if it has no objects
+      // The first key encrypts. A resource that the file does not list is stored unencrypted, but `identity` does not count as
+      // its writer. So encryption can be turned on for it in one step, if it has no objects yet.
       const isWriter = i === 0 && findKeys(before, resource) !== undefined;
       return [{ resource, provider, isWriter, isReplaced: sameName.length > 0 }];
     }),
@@ -137,13 +138,16 @@ async function isKeyNeeded(
   const isInUse = [...running].some(([name, other]) => readyApis.has(name) && writesWithIt(other));
   if (isInUse) return true;
 
-  // an API server with a mistyped key is not ready, and its correction must be possible. The node guards an unconfirmed revision itself
+  // An API server with a mistyped key is not ready, and the user must be able to replace that key. This exemption does not apply
+  // to the rollback of a confirmed revision, whose key has worked. `isRollback` means the rollback of an unconfirmed revision,
+  // which the node guards itself.
   const correctsMistypedKey = isReplaced && !readyApis.has(node);
   const undoesConfirmedRevision = rollback !== undefined && !isRollback;
   if (correctsMistypedKey && !undoesConfirmedRevision) return false;
 
   // a key that now only decrypts may have encrypted in a revision between the rollback target and the current one
   const mayHaveEncrypted = isWriter || (rollback !== undefined && !rollback.isSameRun);
+  // if etcd cannot tell, a key that may have encrypted counts as needed, unless the node guards this rollback itself
   return (await isStored(resource, provider)) ?? (!isRollback && mayHaveEncrypted);
 }
 

@@ -102,7 +102,7 @@ function differs(reason: OutdatedReason, recorded: string, node: Node, desired: 
   const value = desired.values[reason];
   if (value === undefined || value === recorded) return false;
 
-  // digests of secrets can only be compared if they were made with the same key
+  // the value is `KEY.DIGEST`. Different digests only show different secrets if they were made with the same key
   if (reason === 'secrets') return recorded.split('.')[0] === value.split('.')[0];
   // a worker that already runs the desired kubelet is current despite its label, for example if the kubelet is from the machine's image
   if (reason === 'version') return comparesVersion(desired) && kubeletVersionOf(node) !== value;
@@ -116,7 +116,10 @@ export const comparesVersion = ({ hasDefaultVersion, isUpgrading }: DesiredPool)
 export const kubeletVersionOf = (node: Node): string =>
   (node.status?.nodeInfo?.kubeletVersion ?? '').replace(/\+.*/, '');
 
-/** Keeps evicted pods off the workers that are drained next. It also marks the Nodes that a killed run may have cordoned. */
+/**
+ * The taint for workers that are about to be replaced. It keeps evicted pods off the workers that are drained next, and marks
+ * the Nodes that a killed run may have cordoned.
+ */
 export const replacementTaint = (pool: string): NodeTaint => ({
   key: 'bootstrap/to-be-replaced',
   value: pool,

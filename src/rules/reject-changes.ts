@@ -18,16 +18,19 @@ import {
  */
 
 /** Applies a rule only to some of the nodes that change. */
-function forNodes(isProtected: (node: ControlPlaneNodeChange) => boolean) {
+function forNodes(isChecked: (node: ControlPlaneNodeChange) => boolean) {
   return function restrict<Change extends ProcessChange>(rule: Rule<Change> | AsyncRule<Change>) {
-    return (change: Change) => rule({ ...change, controlPlane: change.controlPlane.filter(isProtected) });
+    return (change: Change) => rule({ ...change, controlPlane: change.controlPlane.filter(isChecked) });
   };
 }
 
 /** Skips nodes that roll back an unconfirmed revision. For settings that nothing relies on before they are confirmed. */
 export const onceConfirmed = forNodes(({ isRollback }) => !isRollback);
 
-/** Skips such a rollback only if the API server has never served with that revision. For settings that stored data and tokens depend on. */
+/**
+ * Skips nodes that roll back an unconfirmed revision, but only if their API server has never served with it. For settings that
+ * stored data and tokens depend on.
+ */
 export const onceServed = forNodes((node) => !leavesUnusedRevision(node));
 
 /** An error that keeps its rejections, for `-o json`. */

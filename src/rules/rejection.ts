@@ -33,7 +33,9 @@ export interface EtcdState {
   readonly healthy: ReadonlySet<string>;
   /** Versions reported by the members, by node: `3.6.16`. */
   readonly versions: ReadonlyMap<string, string>;
-  /** The cluster version, see `etcdClusterVersion`. */
+  /**
+   * The version at which the etcd cluster as a whole works; undefined if the members' versions show it (`etcdClusterVersion`).
+   */
   readonly worksAs: Release | undefined;
 }
 

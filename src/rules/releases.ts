@@ -23,7 +23,10 @@ export function effectiveMinorOf(running: Pick<Running, 'processes'>): number {
   return Number(emulated ?? releaseIn(running, API_SERVER)?.minor ?? Number.POSITIVE_INFINITY);
 }
 
-/** The version of a component on each control-plane node, now or after the change. */
+/**
+ * The version of a component on each control-plane node.
+ * @param when `then` means after the change
+ */
 export function releasesOf(
   change: ProcessChange,
   component: PodComponent,

@@ -26,6 +26,8 @@ export function withCertificates(
   const renewed = current.files.flatMap((file) => {
     const { path, mode, owner } = file;
     if (!isOfPki(path) || userPaths.has(path)) return [];
+    // with `spec.leastPrivilege`, the file can be a copy for one component, which the desired files may have only as its
+    // original
     const next = fileAt(desired, path) ?? fileAt(desired, originalOf(path));
     if (!next || stateOf(next).sha256 === stateOf(file).sha256) return [];
     return [{ ...next, path, mode, owner }];
@@ -35,6 +37,7 @@ export function withCertificates(
   const withUpdatedManifests = files.map((file) => {
     const inputs = renewed.filter((each) => isReadAtStart(each, file));
     if (!inputs.length) return file;
+    // if the node has other inputs than the desired ones, a digest of the renewed files is enough to restart the pod
     const digest = desiredInputsDigest(file, files, desired) ?? digestOf(inputs);
     return asDesired(file, files, desired) ?? withInputsDigest(file, digest);
   });

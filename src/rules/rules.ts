@@ -141,6 +141,7 @@ const WITHOUT_APPLY: readonly DeliveryMethod[] = ['copy', 'user-data'];
 /** For changes that only harm running machines. A new machine can boot with them. */
 const ON_RUNNING_MACHINES: readonly DeliveryMethod[] = ['apply', 'copy'];
 
+/** Lets a rule about processes run on a comparison of files. */
 const ofProcesses =
   (rule: (change: ProcessChange) => readonly Rejection[]): Rule<FileComparison> =>
   (comparison) =>

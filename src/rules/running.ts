@@ -33,7 +33,10 @@ import { REACHABLE_PATHS, reachableBy } from './reachable.ts';
 
 /** What a control-plane node runs, or should run, according to its manifests and kubelet configuration. */
 export type Running = ReturnType<typeof runningBy> & {
-  /** Added by `loadOwnKeys`; undefined if the API server has no such file, or if it cannot be read. */
+  /**
+   * The keys of an EncryptionConfiguration that the user has written. Added by `loadOwnKeys` or `readSettings`; undefined if the
+   * API server has no such file, or if it cannot be read.
+   */
   readonly ownKeys?: OwnKeys | undefined;
 };
 
@@ -82,7 +85,7 @@ export function runningBy(contents: ReadonlyMap<string, Buffer>, readOther = (pa
   const keepalived = balancers.get('keepalived');
 
   return {
-    /** The API address that the control-plane nodes hold for clients; undefined if there is none. */
+    /** The virtual IP address and port of the API that kube-vip or keepalived provides; undefined if there is none. */
     held: heldBy('kube-vip', kubeVipPlace(balancers.get('kube-vip'))) ?? heldBy('keepalived', endpointOf(keepalived)),
     /** Processes on the machines connect to the API through an HAProxy on each machine. */
     hasOwnBalancer: !keepalived && balancers.get('haproxy') !== undefined,
@@ -100,7 +103,7 @@ export function runningBy(contents: ReadonlyMap<string, Buffer>, readOther = (pa
     nodeName: typeof user === 'string' ? /^system:node:(.+)$/.exec(user)?.[1] : undefined,
     /** The addresses at which clients connect to its kube-apiserver. */
     reachable: reachableBy(files),
-    /** The certificates that its kube-apiserver serves for certain names, and that its CAs are known to reject. */
+    /** The certificates of `--tls-sni-cert-key` that are known not to come from a CA in the node's bundle. */
     untrustedSni: findUntrustedSni(new Map(processes).get('kube-apiserver'), readOther),
   };
 }
@@ -138,7 +141,7 @@ export function runningWith(fileSet: NodeFiles): Running {
   return parsedFileSets.getOrInsertComputed(fileSet, parse);
 }
 
-/** Some callers need the control plane again for each of hundreds of workers. */
+/** A cache, because some callers parse the same control-plane files for each of hundreds of workers. */
 const parsedFileSets = new WeakMap<NodeFiles, Running>();
 
 export const flagsInDropIn = (content: Buffer | undefined): KubeletSetup['kubeletFlags'] =>

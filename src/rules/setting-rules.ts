@@ -2,12 +2,17 @@ import type { UnsafeCode } from '../util/unsafe-setting.ts';
 import { ALL, type DeliveryMethod } from './delivery-methods.ts';
 
 export interface SettingRule {
+  /** For docs/reference/rules.md. */
   readonly prevents: string;
   readonly blocks: readonly DeliveryMethod[];
   readonly onlyForNewCluster?: true;
 }
 
-/** The rows of `RULES` about settings that cannot work: the only ones with exceptions. The checks of rendering report their findings with `asUnsafe`. */
+/**
+ * The rows of `RULES` (`rules.ts`) about settings that cannot work. They have no checks here: the code that renders the files
+ * finds these settings, and marks its finding with `asUnsafe` and the rule's code. Only these rules allow "exceptions": entries
+ * in `spec.exceptions` with which the user accepts such a setting.
+ */
 export const SETTING_RULES = {
   'workload-controllers': {
     prevents: '`--controllers` turns off controllers that create pods or endpoints',

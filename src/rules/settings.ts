@@ -35,7 +35,7 @@ export function comparedPaths(read: FileReader): readonly string[] {
   return keyFile ? [...paths, keyFile] : paths;
 }
 
-/** The settings in the files of a node. A new machine has no `contents`. */
+/** The settings in the files of a node. For a new machine, `contents` is empty. */
 export function readSettings(read: FileReader): NodeSettings {
   const contents = new Map<string, Buffer>();
   for (const path of comparedPaths(read)) {

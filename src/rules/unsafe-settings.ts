@@ -18,8 +18,9 @@ export const isAccepted = ({ exceptions }: Accepting, finding: Entry): boolean =
   exceptions.some((each) => isSame(each, finding));
 
 /**
- * The verdict on settings that cannot work, which depends only on the cluster file. Findings that it accepts are removed.
- * @param severity of the others: `warning` for a command that keeps a running cluster alive
+ * Applies the exceptions to the diagnostics about settings that cannot work (`unsafe`). An accepted one is removed, and each
+ * other one gets a hint on how to accept it. All other diagnostics are kept unchanged.
+ * @param severity for the findings that are not accepted: `warning` for a command that keeps a running cluster alive
  */
 export function judgeSettings(
   cluster: Accepting,
@@ -31,16 +32,16 @@ export function judgeSettings(
     if (!unsafe) return diagnostic;
     if (isAccepted(cluster, unsafe)) return [];
 
-    const migrates =
+    const migrationHint =
       cluster.apiVersion === OLD_API_VERSION
         ? `, or run ${suggest('bootstrap config migrate')} for an existing cluster`
         : '';
-    const accept = `to accept this, add \`- {code: ${unsafe.code}, setting: ${JSON.stringify(unsafe.setting)}}\` to spec.exceptions${migrates}`;
+    const accept = `to accept this, add \`- {code: ${unsafe.code}, setting: ${JSON.stringify(unsafe.setting)}}\` to spec.exceptions${migrationHint}`;
     return { ...diagnostic, severity, hint: hint ? `${hint}; ${accept}` : accept };
   });
 }
 
-/** For a command that had to continue past `judgeSettings`, and now rejects its warnings. */
+/** Turns findings into errors, for a command that had `judgeSettings` report them as warnings, and rejects them later. */
 export const asErrors = (findings: readonly Diagnostic[]): readonly Diagnostic[] =>
   findings.map((finding) => ({ ...finding, severity: 'error' }));
 
@@ -63,7 +64,8 @@ export function unusedExceptions({ exceptions }: Accepting, diagnostics: readonl
     }
 
     const { blocks, onlyForNewCluster }: SettingRule = SETTING_RULES[code as UnsafeCode];
-    // the other rules need the options of `user-data`, or the keys
+    // Rules that only block user-data need its options, and those for a new cluster need the keys. Their findings are never
+    // among these diagnostics, so their exceptions are not reported.
     const isUnused = blocks.includes('apply') && !onlyForNewCluster && !needed.some((each) => isSame(each, exception));
     return isUnused
       ? warningAt(at, 'matches no finding on the nodes of the cluster file', 'remove it, unless a pool needs it')

@@ -77,7 +77,10 @@ const servesAlphaApi = (version: string) => (node: NodeSetup) => {
   return hasResource || isOn(config.get(version) ?? config.get('api/alpha') ?? config.get('api/all'));
 };
 
-/** Plugins are compiled in, so a scheduler with other plugins has an image that is not next to kube-apiserver's. */
+/**
+ * Whether the scheduler may have custom plugins. Those are compiled in, so its image would be from another repository than
+ * kube-apiserver's.
+ */
 function hasOwnScheduler({ processes }: NodeSetup): boolean {
   const [scheduler, apiServer] = (['kube-scheduler', API_SERVER] as const).map((component) =>
     processes.get(component)?.image.replace(/(?::[^/@]*)?(?:@.*)?$/, ''),
@@ -256,8 +259,8 @@ export interface UpgradeSpan {
 }
 
 /**
- * The span of a change that raises the version of API servers. The end of an emulation counts again from the emulated version, because
- * only then do the kubelets and features follow.
+ * The releases between which the API servers are upgraded; undefined if they are not. A change that ends the emulation of the
+ * previous minor version counts as an upgrade from that version, because only then do the kubelets and features follow.
  * @param emulated the release that they have emulated, if its patch is known
  */
 export function findUpgradeSpan(

@@ -48,6 +48,7 @@ export const newUpgrades = (change: ProcessChange): readonly Rejection[] =>
     const steps = minorSteps(change, component).length;
     const message = `${component} would get another minor version during the move`;
     const hint = `keep the previous version until ${suggest('bootstrap recover')} has finished`;
+    // if only some nodes change their version, the others already have it, so the upgrade has begun
     return steps && steps === change.controlPlane.length ? [{ field, message, hint }] : [];
   });
 

@@ -190,6 +190,7 @@ function apiServerSkew(
   before: VersionRange,
   { oldest, newest }: VersionRange,
 ): readonly Rejection[] {
+  // a larger skew that already exists is accepted, as long as it does not grow
   const allowedSkew = Math.max(1, minorsBetween(before.oldest, before.newest));
   if (minorsBetween(oldest, newest) <= allowedSkew) return [];
 
@@ -269,6 +270,7 @@ export function targetMinor({ controlPlane }: ProcessChange): number | undefined
 /** Rejects a minor upgrade through user-data: new machines can replace the nodes of a cluster, but not upgrade it. */
 export const upgradeByNewMachines: Rule<ProcessChange> = (change) => {
   const minor = targetMinor(change);
+  // if the rule `versions` already rejects this version, a second rejection would only repeat that
   if (minor === undefined || versions(change).some(({ field }) => field === FIELD)) return [];
 
   const keepsFormat = change.controlPlane.every(({ now, wanted }) => effectiveMinorOf(wanted) <= effectiveMinorOf(now));

@@ -24,6 +24,7 @@ export interface ComparedNode {
   /** Undefined if its files are unknown. */
   readonly now: NodeSettings | undefined;
   readonly wanted: NodeSettings;
+  /** This command updates the node. */
   readonly isChosen: boolean;
 }
 
@@ -40,6 +41,7 @@ export interface FileComparison
   readonly nodeObjects?: readonly Node[] | undefined;
 }
 
+/** The nodes that are known to have files already. */
 const existingNodes = ({ nodes }: FileComparison) =>
   nodes.flatMap(({ now, ...rest }) => (now?.contents.size ? [{ ...rest, now }] : []));
 
@@ -113,7 +115,8 @@ export function newMembers(comparison: FileComparison): readonly Rejection[] {
     if (!getsEtcd || isPreparedToJoin(wanted)) return false;
 
     const isInitialMember = initialMembers.some((entry) => entry.startsWith(`${etcdFlag(wanted, 'name')}=`));
-    // the node is known to have no etcd: only an initial member during the first installation may start like that
+    // A chosen node whose files are known certainly has no etcd yet. It may start one only as an initial member, during the
+    // first installation. Any other node is accepted if it is an initial member, or is known to be a member.
     if (isChosen && now) return isInstalled || !isInitialMember;
     return !isInitialMember && !members.some((member) => isSameNode(member, node));
   });
@@ -218,6 +221,7 @@ function etcdUserOf({ contents }: NodeSettings) {
   return data && etcdOwner([{ component: 'etcd', data }]);
 }
 
+/** Rejects a new user for etcd, who could not read the existing data. Root can read it, whoever owns it. */
 export function newEtcdUser({ node, now, wanted }: ExistingNode): readonly Rejection[] {
   const from = etcdUserOf(now);
   const to = etcdUserOf(wanted);

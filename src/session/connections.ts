@@ -52,8 +52,8 @@ export interface Connections {
   /** The API at its endpoint, through a worker: for use without connected control-plane nodes. */
   readonly apiThroughWorker: () => Promise<ApiClient>;
   /**
-   * Functions that connect to a port of any node, in order of preference: from that machine itself, if it is connected, then from
-   * control-plane nodes.
+   * Functions that connect to a port of any node, in order of preference: from that machine itself, if it is connected, then
+   * from the first connected control-plane node.
    */
   readonly routesTo: (node: string, place: HostPort) => readonly (() => Promise<Reach>)[];
   /**
@@ -167,7 +167,7 @@ function openNode(
 ) {
   const scriptOptions = { packageDir: workspace.packageDir, signal };
   const optionsWithProxy = { ...scriptOptions, preamble: proxyExport(cluster) };
-  const ofFirewall = firewallQuestions(cluster, node);
+  const questionsForFirewall = firewallQuestions(cluster, node);
 
   return {
     name: node.name,
@@ -179,7 +179,7 @@ function openNode(
     agent: openAgent(transport, scriptOptions),
     packages: (cluster.packages ?? cluster.bundle) && openPackages(transport, optionsWithProxy),
     firewalld: cluster.packages?.openFirewalld ? openFirewalld(transport, scriptOptions) : undefined,
-    firewallSources: ofFirewall && openFirewallSources(transport, scriptOptions, ofFirewall),
+    firewallSources: questionsForFirewall && openFirewallSources(transport, scriptOptions, questionsForFirewall),
     updates: openUpdates(transport, optionsWithProxy),
     inspect: (questions: PreflightQuestions) => inspectMachine(transport, questions, scriptOptions),
     recheck: (verb: 'recheck' | 'diagnose', questions: PreflightQuestions) =>

@@ -53,7 +53,7 @@ export interface RecordOptions {
   readonly apis: readonly Pick<NodeClient, 'api'>[];
   /** Instead of the command line, if its arguments contain a secret. */
   readonly command?: string;
-  /** Only the end is recorded: without an etcd leader, the request to each API server would time out. */
+  /** etcd has no quorum now, so only the end of the change is recorded: a request to each API server would time out. */
   readonly lacksQuorum?: boolean;
   /** Called at the end, also after a failure. */
   readonly changes?: () => Changes;
@@ -122,7 +122,10 @@ export async function recordInHistory<T>(
   return result;
 }
 
-/** Each change is a separate field, so that commands that run at the same time do not overwrite each other's. */
+/**
+ * Each change has its own key in the ConfigMap, so that commands that run at the same time do not overwrite each other's
+ * entries.
+ */
 async function saveIn(api: Pick<ApiClient, 'request'>, entry: HistoryEntry): Promise<void> {
   const patch = async (data: JsonMap) => {
     const request = {

@@ -1,6 +1,7 @@
 /**
- * Keeps a command from replacing certificates on the nodes with older ones from its cluster directory. `newer-certificates.ts` finds
- * them.
+ * Keeps a command from replacing certificates on the nodes with older ones from its cluster directory. `newer-certificates.ts`
+ * finds them. A "leaf" is a certificate of a node, and an "authority" is a CA. A leaf has a `pair` (certificate and key) if the
+ * node can keep it.
  */
 
 import type { RenderDirectoryOptions, RenderedDirectory } from '../directory/cluster-directory.ts';
@@ -39,9 +40,12 @@ export async function keepNewerCertificates(
   const { rendering = { dryRun: true }, chosen } = request;
   const issued = new Set<string>();
 
+  // puts the newer certificates into one result of rendering; `known` has the options with which that was rendered
   const keepIn = async (first: RenderedDirectory, known: RenderDirectoryOptions): Promise<RenderedDirectory> => {
     for (const certificate of issuedIn(first)) issued.add(certificate);
     const authorities = findNewerAuthorities(first.identities, installed);
+    // With `--frozen`, the command takes newer leaves from the nodes itself. Only one case is left to handle here: the directory
+    // lacks the renewal of a CA, so its certificates end early, and the nodes keep those that last longer.
     if (request.frozen && !authorities.length) return first;
 
     const search = { ...rendering, installed, issued, authorities };
@@ -49,6 +53,7 @@ export async function keepNewerCertificates(
     const leaves = request.frozen ? found.filter(({ lastsLonger, pair }) => lastsLonger && pair) : found;
     if (!leaves.length && !authorities.length) return first;
 
+    // a certificate that the node has extended itself does not mean that the directory is behind, so it gets no warning
     const renewed = leaves.filter(({ isExtended }) => !isExtended);
     warnOnce(run, workspace, renewed, authorities);
     const toIssue = leaves.filter(({ node, pair, canBeIssued }) => !pair && canBeIssued && (chosen?.has(node) ?? true));
@@ -62,7 +67,7 @@ export async function keepNewerCertificates(
   const reissue = async (first: RenderedDirectory, leaves: readonly NewerLeaf[], known: RenderDirectoryOptions) => {
     if (request.hasSavedPlan) throw savedPlanError(leaves);
 
-    // a dry run has stored nothing, so it repeats its renewals
+    // a dry run has not stored the certificates that it issued for `first`, so it must issue them again
     const repeated = rendering.dryRun ? first.pki.map(({ path }) => path.replace(/^pki\/|\.crt$/g, '')) : [];
     const paths = new Set([...repeated, ...leaves.map(({ entry }) => entry.path)]);
     const renewal: Renewal = { paths, named: false, within: undefined, keepKeys: rendering.renewal?.keepKeys ?? false };

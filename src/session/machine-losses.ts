@@ -44,13 +44,16 @@ export async function readMachineData(
   return { volumes: await readLocalVolumes(api, nodes, signal), directories: [...new Set(directories.flat())] };
 }
 
-/** Other guards protect the data of etcd. A DaemonSet starts again on every machine. */
+/**
+ * Whether the data of this pod counts. Bootstrap's static pods do not, because other guards protect the data of etcd. Finished
+ * pods do not, nor do those of DaemonSets, which start again on every machine.
+ */
 function isOfUser(pod: Pod, node: string): boolean {
   if (!isMirrorPod(pod)) return isEvictable(pod);
   return !OWN_PODS.some((own) => fullName(pod) === `kube-system/${nameOnNode(own, node)}`);
 }
 
-/** Also the stopped ones, whose data stays on the machine. */
+/** The user's static pods of a node, including the stopped ones, whose data stays on the machine. */
 function staticPodsOf({ name: node, staticPods }: ClusterNode): readonly Pod[] {
   return staticPods
     .flatMap(({ source }) => podsOfSource(source))
@@ -72,7 +75,7 @@ export function machineLosses(data: MachineData, force = false): readonly Loss[]
 const SYSTEM_PATH =
   /^\/(?:$|(?:dev|proc|sys|run|tmp|etc|usr|lib|opt\/cni|var\/(?:run|log|tmp|cache|lib\/(?:kubelet|containerd|docker)))(?:\/|$))/;
 
-/** Pure. */
+/** The `hostPath` volumes that a pod can write to, except for system paths, sockets and devices. */
 export function dataDirectoriesOf({ spec }: Pod): readonly string[] {
   const mounts = [...(spec?.initContainers ?? []), ...(spec?.containers ?? [])].flatMap(
     ({ volumeMounts = [] }) => volumeMounts,

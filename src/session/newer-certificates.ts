@@ -26,8 +26,12 @@ export interface NewerLeaf {
   readonly entry: LeafEntry;
   /** Undefined if the node cannot keep it: it does not match the cluster file or its key, or must be renewed. */
   readonly pair: KeyPair | undefined;
+  /** The key of its CA is available. */
   readonly canBeIssued: boolean;
-  /** It may be older, but the directory's certificate ends with an outdated CA certificate. */
+  /**
+   * The node's certificate may be the older one, but it is valid for longer: the directory's ends early, with an outdated CA
+   * certificate.
+   */
   readonly lastsLonger?: boolean;
   /** It is the directory's own certificate, which the node has extended. */
   readonly isExtended?: boolean;
@@ -138,13 +142,16 @@ function compareLeaf(node: string, entry: LeafEntry, pki: Pki, search: Search) {
   const verdict = judgeInstalled(comparison);
   if (verdict === 'replace' || search.issued.has(ownText)) return undefined;
 
-  // with a shorter validity, the newer certificate is due before the one in the directory
+  // the newer certificate can be due for renewal before the one in the directory, if it was issued with a shorter validity
   const within = search.renewal?.paths.has(entry.path) ? search.renewal.within : search.renewBefore;
   const isDue = canBeIssued && lifeState(installed, now, within) !== 'ok' && !expiresWithCa(installed, issuer);
   return { ...newer, isExtended: isExtensionOf(installed, own), isKept: verdict === 'keep' && !isDue };
 }
 
-/** A directory that lacks the renewal of a CA issues certificates that end early. Only an unconditional renewal installs them. */
+/**
+ * Whether the node keeps a certificate that lasts longer than the directory's. That is the case if the directory lacks a renewal
+ * of the CA, and therefore issues certificates that end early, unless the user has requested this renewal unconditionally.
+ */
 function keepsLongerLife({ path, authority }: LeafEntry, { renewal, authorities }: Search): boolean {
   const isRequested = renewal?.paths.has(path) && renewal.within === undefined;
   return !isRequested && authorities.some(({ name }) => name === authority);

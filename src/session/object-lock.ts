@@ -39,7 +39,7 @@ const HOLDER = 'bootstrap/holder';
 /** Another run takes over a Lease that it has seen unchanged for this long. So the clocks of the machines do not matter. */
 const LEASE_SECONDS = 30;
 const RENEWAL_MS = 5000;
-/** No change starts later than this after a renewal, which leaves it time to finish. */
+/** A change may only start within this time after the last renewal, so that it can finish before the Lease expires. */
 const VALID_MS = 15_000;
 
 type LockingRun = Pick<Run, 'who' | 'signal' | 'note'>;
@@ -53,11 +53,11 @@ interface LockState {
   readonly identity: string;
   /** In the order in which they are tried. */
   apis: ApiServers;
-  /** The last Lease that this run has written, and both clocks before that. */
+  /** The last Lease that this run has written, and the monotonic and the wall-clock time just before that attempt. */
   held?: { readonly lease: Lease; readonly monotonicMs: number; readonly wallMs: number };
   /** Set once another run has taken the lock from this one. */
   lost?: BootstrapError;
-  /** The Lease of another run, as this one has first seen it. */
+  /** The Lease of another run: its resourceVersion when this run first saw it, and the `performance.now()` of that. */
   watched?: { readonly version: string | undefined; readonly since: number };
   /** The attempt to acquire or renew the Lease that is in progress. */
   attempt?: Promise<void> | undefined;

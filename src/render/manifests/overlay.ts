@@ -74,7 +74,7 @@ function withVolumes(pod: JsonMap, volumes: readonly ExtraVolume[]): JsonMap {
   });
 }
 
-/** Sorted by name; the last one of each name applies. */
+/** Sorts items by name. If several have the same name, only the last one is kept. */
 function uniqueByName(items: readonly Json[]): readonly Json[] {
   const named = new Map(items.map((item) => [String(below(item, 'name') ?? ''), item]));
   return [...named].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, item]) => item);

@@ -18,7 +18,7 @@ export function applyPatches(data: JsonMap, target: PatchTarget, patches: readon
   const applied: Patch[] = [];
   const diagnostics: Diagnostic[] = [];
   let patched = data;
-  // the maps that earlier merge patches have copied; later ones change them in place, which is faster with thousands of patches
+  // the maps that earlier merge patches have copied; later patches change them in place, which is faster for thousands of patches
   const copiedMaps = new Set<Json>();
 
   for (const patch of patches.filter((p) => p.target === target)) {
@@ -51,12 +51,14 @@ export function placeInPatch({ patch, placeOf, at }: Patch, field: readonly Segm
   if (!placeOf || !field) return at;
   if (!isList(patch)) return placeOf(field);
 
-  // for each operation on the field or on one of its parents: the path at which the patch would contain the field
+  // A list is a JSON patch. For each operation whose pointer leads to the field or to one of its parents, this is the path at
+  // which the patch would contain the field. The step `-` means the end of a list, so it matches any index.
   const paths = patch.flatMap((operation, index) => {
     const steps = textAt(operation, 'path').split('/').slice(1).map(fastJsonPatch.unescapePathComponent);
     const matches = steps.every((step, i) => step === '-' || step === String(field[i]));
     return matches ? [[index, 'value', ...field.slice(steps.length)]] : [];
   });
+  // the last operation that really contains the field; otherwise the last one that could have changed it
   const path = paths.findLast((each) => below(patch, ...each) !== undefined) ?? paths.at(-1);
   return path ? placeOf(path) : at;
 }
@@ -180,11 +182,11 @@ function stepInto(outer: Target, escaped: string): Target {
   return { path, value: parent[Number(step)] };
 }
 
-const ORDINARY: PropertyDescriptor = { enumerable: true, configurable: true, writable: true };
+const NORMAL_PROPERTY: PropertyDescriptor = { enumerable: true, configurable: true, writable: true };
 
 /**
  * Applies a JSON merge patch to `target` (RFC 7386 section 2): maps are merged, null removes, everything else replaces.
- * @param own maps that may be changed instead of copied; new ones are added
+ * @param own maps that earlier calls have already copied, so they may be changed in place. This call adds its own copies.
  */
 export function mergePatch(target: Json | undefined, patch: Json, own = new Set<Json>()): Json {
   if (!isMap(patch)) return patch;
@@ -198,7 +200,7 @@ export function mergePatch(target: Json | undefined, patch: Json, own = new Set<
     else {
       const before = Object.hasOwn(merged, key) ? merged[key] : undefined;
       // unlike an assignment, this also works for the key __proto__
-      Object.defineProperty(merged, key, { ...ORDINARY, value: mergePatch(before, value, own) });
+      Object.defineProperty(merged, key, { ...NORMAL_PROPERTY, value: mergePatch(before, value, own) });
     }
   }
   return merged;

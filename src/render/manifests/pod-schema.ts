@@ -19,10 +19,13 @@ import type { FieldDiagnostic } from './patch.ts';
  * static pods.
  */
 
-/** Checks that a pod is a valid static pod with its own name, in the network of its node. */
+/**
+ * Checks that a control-plane pod is a valid static pod, and still has the name, namespace, host network and program of its
+ * component.
+ */
 export function checkSchema(input: NodeInput, { component, data }: DraftPod): readonly FieldDiagnostic[] {
   const problem = (path: string, message: string, hint?: string) => ({
-    ...errorAt(settingOf(input, component, path), `${component}: ${path}${message}`, hint),
+    ...errorAt(placeOfPodField(input, component, path), `${component}: ${path}${message}`, hint),
     field: parsePath(path),
   });
   if (data['kind'] !== 'Pod') return [problem('kind', ' must be "Pod"')];
@@ -34,6 +37,7 @@ export function checkSchema(input: NodeInput, { component, data }: DraftPod): re
 
   const containers = listAt(data, 'spec', 'containers');
   const found = containers.findIndex((container) => below(container, 'name') === component);
+  // if no container has the component's name, the errors below are reported for the first container
   const index = Math.max(found, 0);
 
   const mustStay = (path: string, value: unknown, expected: string | boolean, why = '') => {
@@ -65,11 +69,14 @@ export function checkValues(input: NodeInput, { component, data }: DraftPod): re
   return validatePod(tree, input.cluster.version.minor).map((diagnostic) => {
     const path = diagnostic.at?.path ?? '';
     const message = `${component}: ${path}: ${diagnostic.message}`;
-    return { ...diagnostic, at: settingOf(input, component, path), message, field: parsePath(path) };
+    return { ...diagnostic, at: placeOfPodField(input, component, path), message, field: parsePath(path) };
   });
 }
 
-/** Whether the pod needs the schema check. The built-in templates alone give valid pods (test/render/manifests/pod-schema.test.ts). */
+/**
+ * Whether the user has changed the pod in a way that can make it invalid. Other pods are not checked, because the built-in
+ * templates give valid pods (test/render/manifests/pod-schema.test.ts).
+ */
 function isCustomized({ node, templates }: NodeInput, component: PodComponent): boolean {
   const { resources, extraEnvs } = node[BLOCK_OF[component]];
   return (
@@ -99,8 +106,10 @@ const SETTING_BY_POD_FIELD: Readonly<Record<string, string>> = {
   volumes: 'extraVolumes',
 };
 
-/** The setting that determines this value, otherwise the template. */
-function settingOf({ node, templates }: NodeInput, component: PodComponent, path: string) {
+/**
+ * Where to report a problem of this pod field: at the cluster file's setting for it, if that is set; otherwise in the template.
+ */
+function placeOfPodField({ node, templates }: NodeInput, component: PodComponent, path: string) {
   const setting = path
     .split(/[.[]/)
     .map((step) => entryOf(SETTING_BY_POD_FIELD, step))

@@ -45,8 +45,9 @@ export function processOf(text: string, component: PodComponent): Process | stri
   if (!container) return 'the manifest has no container';
 
   const words = wordsOf(container);
-  const isStarted = words.some((word) => typeof word === 'string' && posix.basename(word) === component);
-  if (listAt(container, 'command').length && !isStarted) return `its command does not start ${component}`;
+  const namesComponent = words.some((word) => typeof word === 'string' && posix.basename(word) === component);
+  // without `command`, the container runs the image's entry point, which is assumed to be the component
+  if (listAt(container, 'command').length && !namesComponent) return `its command does not start ${component}`;
 
   const env = listAt(container, 'env').map((entry) => [textAt(entry, 'name'), textAt(entry, 'value')] as const);
   return {
@@ -102,7 +103,10 @@ interface EtcdEndpoint extends ServerEndpoint {
   readonly member: string;
 }
 
-/** The addresses of a node's processes. Undefined if a process does not run or serve there, or for one of the `reasons`. */
+/**
+ * The addresses of a node's processes. An address is undefined if the process has no manifest or does not listen, or if its
+ * manifest cannot be interpreted. Only the last case has an entry in `reasons`.
+ */
 export interface NodeEndpoints {
   readonly apiServer: ServerEndpoint | undefined;
   readonly etcd: EtcdEndpoint | undefined;

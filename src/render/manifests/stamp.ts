@@ -18,7 +18,10 @@ interface Content {
   readonly content: Buffer;
 }
 
-/** SHA-256 (hex) of paths and contents of all files that are in `starts`, or in a directory in `starts`. */
+/**
+ * SHA-256 (hex) of the paths and contents of the files that a process reads at startup.
+ * @param starts the paths of those files, or of directories that contain them
+ */
 export function inputsDigest(starts: ReadonlySet<string>, files: readonly Content[]): string {
   const hash = createHash('sha256');
   const inputs = files.filter(({ path }) => isStartFile(starts, path)).sort((a, b) => (a.path < b.path ? -1 : 1));
@@ -51,7 +54,7 @@ export function withSortedKeys(value: Json): Json {
   );
 }
 
-/** Removes the digest of the manifest. */
+/** Removes the digest of the manifest, and keeps the digest of its files. */
 export function unstampedPod(pod: JsonMap): JsonMap {
   return annotated(pod, MANIFEST_DIGEST, undefined);
 }

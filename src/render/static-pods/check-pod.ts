@@ -9,6 +9,11 @@ import { eachField } from './field-problems.ts';
 import { containersOf, duplicates, isSetIn, keysIn, locateKey, numberIn, textIn, volumesOf } from './parts.ts';
 import type { StaticPod, Via } from './static-pod.ts';
 
+/**
+ * Checks that a manifest can work as a static pod on a given node. The "mirror pod" is the read-only copy of a static pod that
+ * the kubelet creates in the API.
+ */
+
 /** The node on which a pod is to run. */
 export interface PodTarget {
   readonly via: Via;
@@ -113,6 +118,7 @@ function checkFields(tree: Tree, { minor }: PodTarget): readonly Diagnostic[] {
 
     const isSecretOfDriver = name === 'secretRef' && type.endsWith('VolumeSource');
     const [object, instead] = REFERENCES[`${type}.${name}`] ?? (isSecretOfDriver ? ['a Secret', ON_NODE] : []);
+    // an empty string or list refers to nothing, but an empty map, such as `secret: {}`, still counts
     if (!object || (value.kind !== 'map' && !isSetIn(value))) return;
 
     const effect = minor >= 34 ? `the kubelet of 1.${minor} rejects the pod` : 'the API server rejects the mirror pod';
@@ -266,9 +272,10 @@ function unsuitableFields(tree: Tree, standsAlone: boolean | undefined): Problem
 function mirrorPodProblems(tree: Tree): ProblemsByField {
   const namespace = textIn(tree, 'metadata', 'namespace');
   const priorityClass = textIn(tree, 'spec', 'priorityClassName');
-  const hasOwnClass = !PRIORITY_CLASSES.has(priorityClass);
+  const lacksSystemClass = !PRIORITY_CLASSES.has(priorityClass);
   const priority = numberIn(tree, 'spec', 'priority');
 
+  // the hint suggests the class that has the pod's priority, or otherwise the highest one
   const classes = [...PRIORITY_CLASSES];
   const [systemClass, systemPriority] = classes.find(([, each]) => each === priority) ?? classes.at(-1) ?? [];
   const suggestion = `priorityClassName: ${systemClass} and priority: ${systemPriority}`;
@@ -276,13 +283,13 @@ function mirrorPodProblems(tree: Tree): ProblemsByField {
   return {
     'spec.readinessGates': 'no controller sets these conditions, so the pod never becomes Ready',
     'spec.priorityClassName':
-      hasOwnClass &&
+      lacksSystemClass &&
       withHint(
         `a new cluster has no PriorityClass ${quote(priorityClass)}, so its API server rejects the mirror pod`,
         `remove it, or write ${suggestion}`,
       ),
     'spec.priority':
-      hasOwnClass &&
+      lacksSystemClass &&
       priority !== 0 &&
       withHint('the API server rejects the mirror pod: a priority needs a PriorityClass', `write ${suggestion}`),
     'metadata.namespace':

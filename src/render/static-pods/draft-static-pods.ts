@@ -37,16 +37,17 @@ export function draftStaticPods(input: NodeInput, rendered: readonly string[], b
   // pods by URL, and pods on workers, are checked on the node itself
   const isCheckedByMirror = (via: Via) => node.role === 'control-plane' && via === 'file';
   const validated = pods.map((placed) => ({ placed, found: validateCached(placed.pod, where.minor) }));
-  // a cluster runs with these errors, so it must stay manageable, and stopping a pod avoids them
-  const ofValues = validated.flatMap(({ placed, found }) => (placed.isStopped ? asWarnings(found) : found));
-  const ofUser = [...ofValues, ...checkBalancerNames(node, balancers, pods)];
+  // A pod with invalid values harms only itself, and the cluster must stay manageable. So these errors are only warnings for a
+  // stopped pod, and, below, for commands that keep the installed pods or settings.
+  const valueProblems = validated.flatMap(({ placed, found }) => (placed.isStopped ? asWarnings(found) : found));
+  const tolerableProblems = [...valueProblems, ...checkBalancerNames(node, balancers, pods)];
   const diagnostics = [
     ...read.flatMap((one) => one.diagnostics),
     ...pods.flatMap(({ pod, via }) => checkPod(pod, { ...where, via, byMirror: isCheckedByMirror(via) })),
     ...pods.flatMap(({ pod }) => checkFileMounts(pod, rendered)),
     ...pods.flatMap(({ pod, isStopped }) => (isStopped ? [] : checkHostUsers(input, pod))),
     ...checkPodNames(node, pods),
-    ...(input.keepsPods ? asWarnings(ofUser) : inSettings(input, ofUser)),
+    ...(input.keepsPods ? asWarnings(tolerableProblems) : inSettings(input, tolerableProblems)),
   ];
   const value = validated.map(({ placed, found }) => ({
     ...placed,
@@ -55,7 +56,7 @@ export function draftStaticPods(input: NodeInput, rendered: readonly string[], b
   return { value, diagnostics };
 }
 
-/** The last result for each pod: thousands of nodes can have the same. */
+/** The last result of `validatePod` for each pod, because thousands of nodes can have the same pod. */
 const validations = new WeakMap<StaticPod, { readonly minor: number; readonly found: readonly Diagnostic[] }>();
 
 function validateCached(pod: StaticPod, minor: number): readonly Diagnostic[] {
@@ -103,6 +104,7 @@ function readCached(source: StaticPodSource): ReadPods {
 }
 
 function readSource({ from, name, encrypted }: StaticPodSource): ReadPods {
+  // the source is encrypted and has not been decrypted, so its pods are unknown
   if (encrypted?.state === 'locked') return { pods: [], diagnostics: [] };
   const read = from.kind === 'file' ? readPods(from) : readPodTrees([from.tree]);
   if (!name) return read;
@@ -152,6 +154,7 @@ function checkHostUsers(
   const hostUsers = at(tree, ['spec', 'hostUsers']);
   if (!hostUsers || asBoolean(hostUsers) || !asBoolean(at(tree, ['spec', 'hostNetwork']))) return [];
 
+  // no warning if `validatePod` reports this, if the user's settings mention the gate, or if the gate is on by default
   const isMentioned = JSON.stringify([node.kubelet, node.patches]).includes(HOST_NETWORK_GATE);
   if (ignoresGates(cluster.version.minor) || isMentioned || catalogue.isGateOn('kubelet', HOST_NETWORK_GATE, new Map()))
     return [];

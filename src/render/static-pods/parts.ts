@@ -49,7 +49,7 @@ export function keysIn(tree: Tree | undefined, ...path: readonly Segment[]): rea
   return found?.kind === 'map' ? [...found.entries.keys()] : [];
 }
 
-/** The place of a key instead of its value, if known. */
+/** The place of a field's key in its file; that of its value if the key's place is unknown. */
 export function locateKey(tree: Tree, ...path: readonly Segment[]): Located {
   const found = locate(tree, path);
   const parent = at(tree, path.slice(0, -1));
@@ -57,7 +57,7 @@ export function locateKey(tree: Tree, ...path: readonly Segment[]): Located {
   return { path: found.path, origin: origin ?? found.origin };
 }
 
-/** Items of a list that have the same value in a field as an earlier item. */
+/** An error for each item of a list that has the same value in `field` as an earlier item. */
 export function duplicates(
   items: readonly Tree[],
   field: string,

@@ -49,7 +49,7 @@ export function readPodTrees(trees: readonly Tree[]): ReadPods {
 function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly kind?: string }): ReadPods {
   if (tree.kind !== 'map') return rejected(errorAt(tree, `must be an object such as a Pod, not ${show(tree)}`));
 
-  const inherited = Object.entries(known).map(([key, value]) => scalar(tree, key, value));
+  const inherited = Object.entries(known).map(([key, value]) => scalarEntry(tree, key, value));
   const object = { ...tree, entries: new Map([...inherited, ...tree.entries]) };
   const apiVersion = textIn(object, 'apiVersion');
   const kind = textIn(object, 'kind');
@@ -95,7 +95,7 @@ function readPodOrWorkload(object: MapTree, kind: string): ReadPods {
   return requirePodOrError(object, { pods: found.pods, diagnostics: [...problems, ...found.diagnostics] });
 }
 
-function scalar(parent: Tree, key: string, value: string): readonly [string, Tree] {
+function scalarEntry(parent: Tree, key: string, value: string): readonly [string, Tree] {
   return [key, fromJson(value, parent.path ? `${parent.path}.${key}` : key, parent.origin)];
 }
 

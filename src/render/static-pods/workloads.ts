@@ -7,7 +7,7 @@ import { isTrueIn, keysIn, numberIn, textIn } from './parts.ts';
  * `spec.staticPods` also accepts workloads such as a Deployment. This file extracts their pod, and reports what a static pod cannot do.
  */
 
-/** How a workload with a pod template is converted to static pods. */
+/** A kind of workload that can be converted to a static pod: its API version, and the path of its pod template. */
 export interface Splittable {
   readonly apiVersion: string;
   readonly template: readonly Segment[];

@@ -27,6 +27,7 @@ export function findSyntaxProblems(source: string, kind: TemplateKind): readonly
   const problems: TemplateProblem[] = [];
   const openBlocks: { readonly name: string; readonly index: number }[] = [];
 
+  // called for each tag in order; it also keeps `openBlocks` up to date
   const problemOf = (tag: string, index: number): string | undefined => {
     const withoutTexts = tag.replace(/"(?:\\"|[^"])*"|'[^']*'/g, '""');
     // the search for another `{{` starts after the tag's own braces, of which there may be three

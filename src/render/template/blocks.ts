@@ -15,6 +15,8 @@ import {
 } from './helpers.ts';
 import { LIMITS } from './limits.ts';
 
+/** Our replacements for the block helpers of Handlebars. `helpers.ts` defines their arguments, and the marks in their output. */
+
 /** The blocks that templates can use, with the number of names that each takes in `as |…|`. */
 export const BLOCKS: ReadonlyMap<string, number> = new Map([
   ['if', 0],
@@ -39,13 +41,17 @@ function render(state: FillState, argument: Argument, run: () => string): string
   return text;
 }
 
+/** `if` for true, `unless` for false. Handlebars passes the block's content as `fn`, and its `else` branch as `inverse`. */
 const condition = (expected: boolean) =>
   helper(([test], context, { fn, inverse }) => {
     const branch = isTrue(context.state, test) === expected ? fn : inverse;
     return render(context.state, test, () => branch(context));
   });
 
-/** Always a new object: Handlebars skips a level of `../` if an item equals that of the outer block. */
+/**
+ * The context inside `each` or `with`. It wraps the item in a new object, because Handlebars skips a level of `../` if the
+ * context equals that of the outer block.
+ */
 const inside = (parent: Context, item: unknown): Context => ({ item, state: parent.state, parent });
 
 /** The keys and items of a list or map. In a map, a key without a value counts as missing. */
@@ -64,7 +70,10 @@ function itemsOf(state: FillState, collection: Argument): readonly (readonly [st
 /** Copying this many fields for a partial takes about as long as one tag. */
 const FIELDS_PER_STEP = 10;
 
-/** The context of a partial: the given one, with the arguments `name=value` as additional fields. */
+/**
+ * The context of a partial: `base`, with the arguments `name=value` as additional fields.
+ * @param names the names of these arguments, one per line, in the order of `values`
+ */
 function contextOfPartial(caller: Context, base: Argument, names: string, values: readonly Argument[]): Context {
   const { state } = caller;
   if (!values.length) return base.value === caller.item ? caller : { item: base.value, state };
@@ -118,8 +127,10 @@ export const BLOCK_HELPERS = {
     try {
       return render(state, call, () => {
         const text = fn(context);
-        const isOpen = isLine && !/(?:^|\n|\udffe\d+;)$/u.test(text.replace(LINE_MARKS, ''));
-        return indented(state, call, text, indent) + (isOpen ? openLineMark(state.openLines.push(call) - 1) : '');
+        // A tag that is alone on its line (`isLine`) loses its line break. If the partial's text does not end with one either,
+        // it gets a mark, so that `fill.ts` can warn. `\udffe…;` is that mark from a nested partial.
+        const lacksLineBreak = isLine && !/(?:^|\n|\udffe\d+;)$/u.test(text.replace(LINE_MARKS, ''));
+        return indented(state, call, text, indent) + (lacksLineBreak ? openLineMark(state.openLines.push(call) - 1) : '');
       });
     } catch (error) {
       if (error instanceof FillError) throw error;

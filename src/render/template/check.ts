@@ -121,8 +121,10 @@ function unusedValues({ spec }: Cluster, context: RenderContext, rendered: reado
   const inRendered = namesIn(rendered);
   const onNodes = namesIn(rendered.filter(({ name }) => isForNodes(name)));
 
+  // descends into a map only if templates use some of its keys; otherwise the entire map is reported once
   const findUnused = (tree: Tree | undefined, parent: string, inScope: typeof inAny): ReturnType<typeof valuesBelow> =>
     valuesBelow(tree, parent).flatMap(([name, value]) => {
+      // a value from a profile counts as used if any template refers to it, even one that this cluster does not render
       const isDefault = value.origin.kind === 'profile';
       const { used, parents } = isDefault ? inAny : inScope;
       if (used.has(name) || used.has('values') || (isDefault && hasIdleSources)) return [];

@@ -71,7 +71,7 @@ interface Parsed extends TemplateText {
 /**
  * Compiles a template of the user with the partials that it includes. Its result has marks with the lines of these
  * files.
- * @param partials from `findPartials` in src/operation; they have the format of the template
+ * @param partials from `findPartials`; they have the format of the template
  * @returns `sources`: the template, then its partials
  * @throws BootstrapError like `parseTemplate`
  */
@@ -145,7 +145,7 @@ function rejectMissingPartials(parsed: readonly Parsed[], partials: Partials): v
   const inline = calls.flatMap(({ call }) => (call.type === 'DecoratorBlock' ? nameOf(call.params[0]) : []));
   const known = new Set(['@partial-block', ...inline, ...parsed.map(({ name }) => name)]);
 
-  // the block of `{{#> name}}` is the fallback for its partial, so that one may be missing
+  // only `{{> name}}` needs its partial: `{{#> name}}` has a block that is rendered if the partial is missing
   const missing = calls.find(({ call }) => call.type === 'PartialStatement' && !known.has(nameOf(call.name)));
   if (!missing) return;
 

@@ -41,6 +41,7 @@ export interface Fillable {
   readonly file: string;
   readonly builtin: boolean;
   readonly kind: TemplateKind;
+  /** Values that are probably mistakes are errors instead of warnings; see `discourage` in `helpers.ts`. */
   readonly isStrict?: boolean;
   /** The names that it uses; only for templates of the user. */
   readonly names?: readonly string[];
@@ -109,7 +110,10 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope | Ea
   }
 }
 
-/** Warns if a partial without a final line break runs into the next line. The line break is not added: a template may rely on the result, and a changed file restarts processes. */
+/**
+ * Warns if a partial without a final line break runs into the next line. The line break is not added: a template may rely on the
+ * result, and a changed file restarts processes.
+ */
 function warnOfJoinedLines(marked: string, state: FillState, sources: readonly TemplateText[]): void {
   const text = marked.replace(LINE_MARKS, '');
   for (const { 0: mark, 1: number, index } of text.matchAll(OPEN_LINE_MARKS)) {
@@ -175,7 +179,7 @@ function insertValues(template: Fillable, text: string, state: FillState): strin
     if (argument.of.includes('values.') && typeof argument.value === 'string' && LONE_SURROGATE.test(argument.value))
       throw new FillError(argument, 'is not valid Unicode text');
 
-    // HAProxy takes the text after the last colon as the port
+    // HAProxy needs no brackets around an IPv6 address, because it takes the text after the last colon as the port
     if (!template.builtin && !template.name.endsWith('haproxy.cfg')) checkBrackets(state, argument, after);
     const value = quote(argument, before, after);
     size += Buffer.byteLength(value);

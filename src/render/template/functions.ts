@@ -28,7 +28,10 @@ function scalarOf(state: FillState, argument: Argument): string | null {
   return value === null ? null : textsOf(state, argument).join();
 }
 
-/** A placeholder must select the same branches and keys as its secret. The result must not be inserted. */
+/**
+ * Secret values can be replaced by placeholders, as in a review. This returns the secret behind a placeholder, so that
+ * comparisons and lookups give the same results as with the real values. The secret must never be inserted into the output.
+ */
 const originalOf = ({ originalValues }: FillState, text: string | null) => originalValues?.get(text ?? '') ?? text;
 
 /** The result of a test, with the name of the tested value for messages. */
@@ -42,7 +45,10 @@ const comparison = (expected: boolean) =>
     return truthOf(first, isEqual === expected);
   });
 
-/** As in Helm, the result is the argument that decides, and later ones may be missing. */
+/**
+ * `or` (decisive: true) and `and` (decisive: false). As in Helm, the result is the first argument with that truth value, or
+ * otherwise the last argument. The arguments after the deciding one may be missing.
+ */
 const firstThatIs = (decisive: boolean) =>
   lenientHelper((given, { state }) => {
     const decider = given.slice(0, -1).find((argument) => isTrue(state, argument) === decisive);
@@ -63,6 +69,7 @@ function withDefault(given: Arguments): Computed {
   const [first, second = first] = given;
   const [value, fallback] = isLiteral(first) ? [second, first] : [first, second];
   if (value.value !== undefined && value.value !== null) return new Computed(value);
+  // throws the error for a missing value, instead of using the default
   if (isOutOfReach(value)) required(value);
 
   // messages put this name into their advice, as in `{{#if NAME}}`

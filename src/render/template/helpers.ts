@@ -85,18 +85,22 @@ interface FillWarning {
 
 /** What the helpers record while a template is filled once. */
 export interface FillState {
-  /** Whether `discourage` rejects a value. In a copy of a built-in template it only warns, because clusters already run with such copies. */
+  /**
+   * Whether `discourage` rejects a value. In a copy of a built-in template it only warns, because clusters already run with such
+   * copies.
+   */
   readonly isStrict: boolean;
   /** The variables of the template: `@root`. */
   readonly root: object;
-  /** The secret for each placeholder among the values. */
+  /** If secret values were replaced by placeholders, as in a review: the secret for each placeholder. */
   readonly originalValues?: ReadonlyMap<string, string> | undefined;
   /** The value for each {@link SLOT}. */
   readonly insertions: Argument[];
-  /** One for each line of the template. */
+  /** At most one for each line of the template; a later warning replaces an earlier one. */
   readonly warnings: Map<string, FillWarning>;
   /** The tag for each {@link openLineMark}. */
   readonly openLines: Argument[];
+  /** The arguments and loop items that were evaluated so far, for `LIMITS.steps`. */
   steps: number;
   /** The open blocks and partials. */
   depth: number;
@@ -146,7 +150,10 @@ interface HelperOptions {
 export type Arguments = readonly [Argument, ...Argument[]];
 type Run<T> = (given: Arguments, context: Context, options: HelperOptions) => T;
 
-/** @throws FillError if the template has had too many */
+/**
+ * Adds to the work that filling has taken.
+ * @throws FillError if that exceeds `LIMITS.steps`
+ */
 export function countSteps(state: FillState, argument: Argument, steps = 1): void {
   state.steps += steps;
   if (state.steps <= LIMITS.steps) return;
@@ -219,6 +226,7 @@ function joinTexts(state: FillState, prefix: string, given: Arguments): Argument
   return { ...place, value };
 }
 
+/** The variables that can be an IPv6 address without brackets, and the hint for each. */
 const WITH_BRACKETS: ReadonlyMap<string, string> = new Map([
   ['address', 'for a node, write urlHost'],
   ['nodeAddress', 'write {{#each nodes}}{{#if (eq name ../nodeName)}}…{{/if}}{{/each}}, with urlHost inside'],
@@ -283,7 +291,10 @@ export function joinItems(state: FillState, argument: Argument): string {
 export const isValueMap = (value: unknown): value is Readonly<Record<string, unknown>> =>
   typeof value === 'object' && value !== null && !Array.isArray(value) && !(value instanceof SpelledNumber);
 
-/** Rejects 0, except in counters, so that a value such as a log level cannot disable a block by accident. */
+/**
+ * Whether a value counts as true in a condition. 0 is rejected, except as `@index` or `.length`, so that a value such as a log
+ * level cannot disable a block by accident.
+ */
 export function isTrue(state: FillState, argument: Argument): boolean {
   const { value, of } = required(argument);
   const isZero = (value instanceof SpelledNumber ? value.value : value) === 0;

@@ -6,6 +6,11 @@ import { contextsOf, keyName, readName } from './names.ts';
 import { type EarlyScope, NODE_NAMES, placeOfValue, type Scope } from './scope.ts';
 
 /**
+ * Hints for a value that a template cannot use, such as the right prefix or a similar name. `advice.ts` has those for syntax
+ * errors.
+ */
+
+/**
  * What to do about a value that cannot be used.
  * @param root the variables of the template
  */
@@ -37,11 +42,13 @@ function hintForPrefix({ of, context }: Argument, root: object): string | undefi
   if (hasName(root)) return `write @root.${name}`;
 
   const prefix = items[0] === root ? '' : '@root.';
+  // inside a block whose item is a map, the user more likely meant a field of that item than an entry of `values`
   const mayBeField = prefix && isValueMap(items[0]);
   if (!mayBeField && below(root, ['values', ...keys]) !== undefined) return `write ${prefix}values.${name}`;
   return undefined;
 }
 
+/** For a name that no prefix would find: suggests a similar name, or says where to set the value. */
 function hintForName({ of, context }: Argument, root: object, scope: Scope | EarlyScope): string {
   const { isRoot, depth, name, keys } = readName(of);
   if (NODE_NAMES.includes(name)) return 'this template belongs to the cluster, not to a node';

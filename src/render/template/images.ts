@@ -46,6 +46,7 @@ export function checkImages(filled: Filled, { version }: Cluster, view: object =
   return used.flatMap(({ image, name, tag, line }, i) => {
     const expected = desiredFor(name, i === 0);
     if (!expected || releaseOf(tag) === releaseOf(expected.tag)) return [];
+    // an image of another project has its own version numbers, which need not match the Kubernetes version
     if (expected.tag === version.text && isOfOtherProject(image)) return [];
 
     const message = `the image ${image} does not have the cluster's version, ${expected.tag}`;

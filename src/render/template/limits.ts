@@ -40,7 +40,7 @@ export function problemAt(source: string, offset: number, message: string): Temp
   return { line: lines.length, column: (lines.at(-1)?.length ?? 0) + 1, message };
 }
 
-/** What a template and its partials have used so far. */
+/** How much of the limits a template and its partials have used so far. `words` counts toward `LIMITS.arguments`. */
 export interface Tally {
   characters: number;
   tags: number;
@@ -103,7 +103,7 @@ function findExcessInTags(source: string, tally: Tally): TemplateProblem | undef
   return undefined;
 }
 
-/** @returns the limit */
+/** @returns the exceeded limit, as text for the message */
 function findExcessInArguments(tag: string, tally: Tally): string | undefined {
   if (hasDeepParentheses(tag)) return `${LIMITS.depth} nested parentheses`;
 

@@ -36,7 +36,9 @@ export function lintCompleteValues(ast: hbs.AST.Program, source: string): Proble
     const { start, end } = node.loc;
     const name = nameOf(node.path);
     const line = lines[start.line - 1] ?? '';
+    // an earlier `{{yaml …}}` in the line is the key, so it is replaced by a plain word
     const before = line.slice(0, start.column).replace(/\{\{yaml [^{}]*\}\}/, 'key');
+    // other helpers, such as `flag`, may only be an item of a list
     const isInPlace = name === 'yaml' || /^ *(?:- +)+$/.test(before);
     if (isInPlace && isCompleteValue(before, line.slice(end.column))) return [];
 
@@ -49,6 +51,7 @@ function problemAtNode({ loc }: Node, message: string, hint?: string): TemplateP
   return { line: loc.start.line, column: loc.start.column + 1, message: hint ? `${message}; ${hint}` : message };
 }
 
+/** Checks a tag that inserts a value, such as `{{yaml values.a}}`. */
 function lintEmitter(node: hbs.AST.MustacheStatement, kind: TemplateKind): Problems {
   const name = nameOf(node.path);
   const emitters = EMITTERS[kind];

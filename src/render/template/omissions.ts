@@ -57,6 +57,7 @@ function compareResults(template: Template, original: Template, { view, scope }:
 
   for (const [flag, { uses }] of Object.entries(original.flags)) {
     const lines = missing.filter((line) => line.includes(`--${flag}=`));
+    // only flags that depend on no name: the loop above covers the others. A flag that the copy mentions was changed on purpose
     if (lines.length && !uses.length && !mentions(template.text ?? '', flag)) omissions.set(flag, lines);
   }
 
@@ -68,10 +69,10 @@ const unquoted = (line: string): string => line.replace(/["']/g, '');
 
 /** Subtracts `others` from `lines`, one for one: `- get` in one rule does not replace it in another. */
 function without(lines: readonly string[], others: readonly string[]): readonly string[] {
-  const left = others.map(unquoted);
+  const unmatched = others.map(unquoted);
   return lines.filter((line) => {
-    const index = left.indexOf(unquoted(line));
-    if (index >= 0) left.splice(index, 1);
+    const index = unmatched.indexOf(unquoted(line));
+    if (index >= 0) unmatched.splice(index, 1);
     return index < 0;
   });
 }

@@ -20,6 +20,7 @@ export function fillAndParse(
 
 /**
  * Parses the filled template. It must be one document with a map, without duplicate keys, aliases and tags.
+ * @param linesBefore the number of lines of the template's result that precede `text`, for the places of errors
  * @throws BootstrapError with the template if it is invalid
  */
 export function parseFilled(text: string, template: Template, linesBefore = 0): JsonMap {
@@ -32,7 +33,10 @@ export function parseFilled(text: string, template: Template, linesBefore = 0): 
   });
 }
 
-/** The documents of each template: thousands of workers have the same, and several steps of a command need the API objects. */
+/**
+ * The parsed results of each template, by text. Thousands of workers have the same text, and several steps of a command need the
+ * same API objects.
+ */
 const parsedTexts = new WeakMap<Template, ReturnType<typeof newCache<JsonMap>>>();
 
 function parseWithLibrary(text: string, template: Template, linesBefore: number): Json {

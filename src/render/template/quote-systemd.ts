@@ -85,7 +85,7 @@ function advanceInValue(at: Position, char: string): void {
   }
 }
 
-/** A value at its place. */
+/** A value to insert, with the parser's state at its place. `after` is the text up to the next value. */
 interface Slot extends Position {
   readonly argument: Argument;
   /** It is a complete word without quotes. */
@@ -139,6 +139,7 @@ function quoteSlot(state: FillState, slot: Slot): string {
     return '""';
   }
 
+  // a list becomes separate words only if the setting takes words; otherwise its items are joined with commas
   const isOneVariable = ENVIRONMENT.test(key) && !texts.every((text) => text.includes('='));
   const isJoined = !isWord || isOneVariable || TEXT.test(key) || COMMA_LIST.test(key);
   const items = isJoined ? [joinItems(state, argument)] : texts;
@@ -163,12 +164,16 @@ function quoteSetting(state: FillState, { argument, isWord }: Slot, text: string
   return text;
 }
 
-/** Quotes a text in a setting with C escapes and specifiers. In a part of a word, escapes work with and without quotes around it. */
+/**
+ * Quotes a text in a setting with C escapes and specifiers. In a part of a word, escapes work with and without quotes around it.
+ * `$` is not doubled here, because only commands need that.
+ */
 function escapeText({ isWord }: Slot, text: string): string {
   if (isWord) return systemdWord(text).replaceAll('$$', '$');
   return text.replace(/[\u0001-\u0020\u007f"'\\;#]/g, hexEscape).replaceAll('%', '%%');
 }
 
+/** For a value in a command line, such as `ExecStart=`. While `first` is undefined, the value is part of the program's path. */
 function quoteArgument(slot: Slot, text: string): string {
   const { argument, first, quote, word, isWord } = slot;
   if (first === undefined && !/^[\w@/:.,=+ -]+$/.test(text))
@@ -185,6 +190,7 @@ function quoteArgument(slot: Slot, text: string): string {
   return /^[-@+!]*:/.test(first ?? '') ? escaped : escaped.replaceAll('$', '$$$$');
 }
 
+/** For a value in `Environment=`. It must be a variable's name, or be part of a word that begins with `NAME=`. */
 function quoteVariable(slot: Slot, text: string): string {
   const { argument, key, word, after } = slot;
   const isName = after.startsWith('=') && !word.includes('=');
@@ -193,6 +199,7 @@ function quoteVariable(slot: Slot, text: string): string {
   throw new FillError(argument, `does not set a variable; write ${key}=NAME={{word ${argument.of}}}`);
 }
 
+/** For all other settings. No escapes are used there, so a text that systemd would not read unchanged is rejected. */
 function quoteValue({ argument, key = '', isWord, quote, after }: Slot, text: string): string {
   if (PLAIN.test(UNITS.test(key) ? text.replace(/\\(?=x[\da-f]{2})/g, '') : text)) return text;
 

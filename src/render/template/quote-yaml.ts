@@ -45,7 +45,11 @@ function textInComment(state: FillState, argument: Argument, place: YamlPlace | 
   throw new FillError(argument, 'needs quotes in YAML, which {{text}} does not add', 'misplaced');
 }
 
-/** A longer text can contain YAML. So its line may have a complete value, if that gets no quotes or if they are right there. */
+/**
+ * Checks a value that is part of a longer text, where its quotes would become part of that text. The text can itself be YAML, as
+ * in a ConfigMap. So the value is allowed if it is complete in its line, as after `key: `. If it gets quotes, it must also be in
+ * a block (`|` or `>`), and it is discouraged unless the line looks like YAML.
+ */
 function checkInText(state: FillState, argument: Argument, place: YamlPlace, line: string, after: string): void {
   const { value } = argument;
   const hasQuotes = typeof value === 'string' || (typeof value === 'object' && !(value instanceof SpelledNumber));
@@ -107,7 +111,10 @@ function plainValue(value: unknown, read: (number: SpelledNumber) => number): Ya
   return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, plainValue(item, read)]));
 }
 
-/** `quoted`: in double quotes on one line. `scalar`: a part of any other token. */
+/**
+ * Where a slot is. `value`: it is a complete value. `quoted`: in double quotes on one line. `block`: in the text below `|` or
+ * `>`. `scalar`: a part of any other token, such as a longer plain text.
+ */
 type YamlPlace = 'value' | 'quoted' | 'comment' | 'block' | 'scalar';
 
 /** Finds out where each slot is. The lexer reads a slot like a letter, so it is a separate token only if it is a complete value. */

@@ -21,7 +21,7 @@ import {
  */
 export type Quote = (argument: Argument, before: string, after: string) => string;
 
-/** Also passes the line up to the slot, with a `SLOT` for each earlier value. */
+/** Wraps `quote` so that it also gets its line up to the slot, with a `SLOT` for each earlier value. */
 export function withLine(quote: (argument: Argument, before: string, after: string, line: string) => string): Quote {
   let line = '';
   return (argument, before, after) => {
@@ -154,7 +154,7 @@ function checkFirstWord(state: FillState, argument: Argument, [text = '', second
 /** Joins a list with spaces, or with commas after `=`. In `{{word servers}}:53`, only the last item would get the port. */
 function joinWords(state: FillState, argument: Argument, lineBeforeSlot: string, after: string): string {
   const { joined, of } = argument;
-  // the separator is a text of the template
+  // `joined` is set if the template calls `join` with a literal separator, which is then inserted unchanged
   if (joined && /[\\$]/.test(joined.separator))
     throw new FillError(argument, `would become part of a variable or an escape; use another separator`);
   if (joined) return joined.texts.join(joined.separator);

@@ -56,6 +56,7 @@ function rewriteCall(call: Call, aliases: readonly string[], options: Readonly<R
   }
 }
 
+/** The fields to change in a name, so that Handlebars looks it up in our `Context`. `@index` and the like are not changed. */
 function redirected(path: hbs.AST.PathExpression, aliases: readonly string[]): Partial<hbs.AST.PathExpression> {
   const [first = '', ...rest] = path.parts;
   if (path.data) return first === 'root' ? { data: false, depth: 0, parts: ['state', 'root', ...rest] } : {};
@@ -63,12 +64,16 @@ function redirected(path: hbs.AST.PathExpression, aliases: readonly string[]): P
   return { parts: ['item', ...path.parts] };
 }
 
-/** Handlebars removes the line break after a tag that is alone on its line. With `~}}`, the user has asked for that. */
+/**
+ * Whether Handlebars has removed the line break after a partial's tag because the tag is alone on its line. A removal with `~}}`
+ * does not count, because the user has asked for it.
+ */
 function takesLineBreak(partial: Call, next: Node | undefined): boolean {
   const { strip, closeStrip = strip } = partial as { strip?: hbs.AST.StripFlags; closeStrip?: hbs.AST.StripFlags };
   return !closeStrip?.close && next !== undefined && 'rightStripped' in next && next.rightStripped === true;
 }
 
+/** Wraps `{{> name}}` in the block `partial` of `blocks.ts`, which takes over its arguments and indentation. */
 function partialInBlock(
   partial: Call & { readonly indent?: string },
   aliases: readonly string[],

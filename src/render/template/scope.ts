@@ -40,7 +40,10 @@ function factsOf(node: ClusterNode) {
   };
 }
 
-/** Whether a node stands for the machines of a pool. It is not in `spec.nodes`, or `groupEntry` has added it with `--set`. */
+/**
+ * Whether a node is no real machine, but stands for all machines of a pool. Such a node is either not in `spec.nodes`, or
+ * `groupEntry` has added it there with `--set`, with a kubelet that joins by a bootstrap token.
+ */
 function isPlaceholder({ spec }: Cluster, { name, index, kubelet }: ClusterNode): boolean {
   const listed = at(spec, ['nodes', index, 'name']);
   if (asText(listed) !== name) return true;
@@ -80,6 +83,7 @@ const variablesOf = <T>(table: Readonly<Record<string, (from: T) => unknown>>, f
 
 /** The names that every template of the user can use besides `values`, with their values. */
 export function sharedNames({ cluster, node }: Scope | EarlyScope): object {
+  // an `EarlyScope`
   if (!('version' in cluster)) return { clusterName: cluster.name };
 
   const ofCluster = clusterVariables.get(cluster) ?? variablesOf(OF_CLUSTER, cluster);

@@ -66,7 +66,7 @@ export async function fillSources(cluster: Cluster, partials?: Partials): Promis
     node: ClusterNode,
     convert: (entry: T, filled: Filled, kind: TemplateKind) => T,
   ): readonly T[] => {
-    // an entry that is not a template for bootstrap is kept unchanged; one with an invalid template is left out
+    // an entry without a template to fill is kept unchanged; an entry with an invalid template is left out
     if (!entry.template || !compiled.has(entry.template)) return [entry];
     const template = compiled.get(entry.template);
     if (!template) return [];
@@ -129,7 +129,10 @@ function hasContent({ text }: Filled, kind: TemplateKind): boolean {
   return content.test(text);
 }
 
-/** @returns `compiled`: undefined for an invalid template, and no entry for a file that is not a template for bootstrap */
+/**
+ * Compiles each source. A source without `isFilled` is installed unchanged; it is compiled only to explain that in a warning.
+ * @returns `compiled`: undefined for an invalid template, and no entry for a source that is installed unchanged
+ */
 async function compileSources({ sourceTemplates }: Cluster, partials: Partials | undefined) {
   const { compileTemplate } = await import('./compile.ts');
   const compiled = new Map<SourceTemplate, Fillable | undefined>();
@@ -161,6 +164,7 @@ async function compileSources({ sourceTemplates }: Cluster, partials: Partials |
   return { compiled, diagnostics };
 }
 
+/** Warns about a `.hbs` file that has tags but is installed unchanged, with its first compile error as the likely reason. */
 function reportUnfilled({ file, text }: SourceTemplate, [first]: readonly Diagnostic[]): readonly Diagnostic[] {
   if (!text.includes('{{')) return [];
 

@@ -15,7 +15,10 @@ import type { FlagLine } from './template.ts';
 
 /** Finds the variables and flags in a template without filling it, so that findings can be traced to its lines and to settings. */
 
-/** What the names at a place in a template begin with; '' for the variables of the template. */
+/**
+ * What the names at a place in a template are relative to. Inside `{{#each servers}}`, the prefix is `servers[]`, so `name`
+ * means `servers[].name`. The prefix '' stands for the variables of the template.
+ */
 interface Prefixes {
   /** For each enclosing `each` and `with`, outermost first. */
   readonly items: readonly string[];
@@ -38,6 +41,7 @@ export function usedNames(program: hbs.AST.Program | undefined, prefixes = AT_TO
 
     // the variables can also be reached through an argument, as in `root.values.a`
     const values = paths.flatMap((path) => /\.(values(?:\..*)?)$/.exec(spell(path))?.[1] ?? []);
+    // `{{> partial this}}` does not use all variables: the partial's own names are collected separately
     const passesContext = isPartial(call) && call.params.length > 0 && first === 'this';
     return [
       ...[...names.slice(passesContext ? 1 : 0), ...values].filter((name) => name && !name.endsWith('[]')),
@@ -47,6 +51,7 @@ export function usedNames(program: hbs.AST.Program | undefined, prefixes = AT_TO
   });
 }
 
+/** A name with its prefix; '' for loop variables such as `@index`. */
 function fullName(path: hbs.AST.PathExpression, { items, aliases }: Prefixes): string {
   const [first = '', ...rest] = path.parts;
   if (path.data && first !== 'root') return '';

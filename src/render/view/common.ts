@@ -117,13 +117,17 @@ export function etcdProbe(node: ClusterNode) {
 export function bindAddress(args: readonly ExtraArg[], fallback: string | null): string | null {
   const value = argValue(args, 'bind-address');
   if (value === undefined) return fallback;
+  // null means that the user has removed the flag, and the component then listens on all addresses
   return value === null || isWildcard(value) ? null : value;
 }
 
 /** `periodSeconds` of the startup probes: short, because a rollout waits for the pod to become ready. */
 const STARTUP_PERIOD_SECONDS = 2;
 
-/** The view of a probe. Probes use the name of the container port since 1.34 (kubernetes/kubernetes#132776). */
+/**
+ * The values that all control-plane manifests share, mostly for their probes. Probes use the name of the container port since
+ * 1.34 (kubernetes/kubernetes#132776).
+ */
 export function probeView(cluster: Cluster, host: string | null, port: number): Omit<PodView, 'image'> {
   const isPortNamed = minorFacts(cluster.version.minor).probePort === 'named';
   return {
@@ -137,6 +141,7 @@ export function probeView(cluster: Cluster, host: string | null, port: number): 
   };
 }
 
+// fields of the cluster file that the `ViewSources` of several views refer to
 export const VERSION: SpecPath = ['spec', 'kubernetesVersion'];
 export const ADDRESS: SpecPath = ['node', 'addresses', 0];
 export const LEAST_PRIVILEGE: SpecPath = ['spec', 'leastPrivilege'];
@@ -161,8 +166,8 @@ export function caCertDirs(cluster: Cluster): readonly HostDir[] {
   const names = new Set(TEMPLATE_VOLUME_NAMES);
   return paths.map((path) => {
     const plain = path.slice(1).replaceAll('/', '-');
-    const usable = isDnsLabel(plain) && !names.has(plain);
-    const name = usable ? plain : `dir-${sha256(path).slice(0, 12)}`;
+    const isValidAndUnused = isDnsLabel(plain) && !names.has(plain);
+    const name = isValidAndUnused ? plain : `dir-${sha256(path).slice(0, 12)}`;
     names.add(name);
     return { name, path };
   });
@@ -197,7 +202,8 @@ export function normalPath(path: string): string {
 }
 
 /**
- * A field from which a value is computed: in `metadata`, in the spec, in the node's entry, or in its merged component settings.
+ * The path of a field from which a value is computed. Its first item says where it starts: `metadata` or `spec` of the cluster
+ * file, `node` for the node's entry in `spec.nodes`, or `block` for the node's merged component settings.
  */
 export type SpecPath = readonly ['metadata' | 'spec' | 'node' | 'block', ...Segment[]];
 

@@ -48,7 +48,11 @@ import {
 } from './common.ts';
 import { KUBELET_DROP_IN_SOURCES } from './kubelet.ts';
 
-/** The variables ("views") for the templates in `templates/manifests`, one for each control-plane component. */
+/**
+ * The variables ("views") for the templates in `templates/manifests`, one for each control-plane component. Each view is
+ * followed by its `…_SOURCES`: the fields of the cluster file from which each variable is computed, so that a flag can be traced
+ * to its setting.
+ */
 
 function apiServerView({ cluster, node }: ViewInput) {
   const { extraArgs } = node.apiServer;
@@ -83,9 +87,9 @@ const DEFAULT_GRACE_PERIOD_SECONDS = 30;
 
 /** The pod's grace period is extended by the shutdown delay, so that open requests still have the default time to finish. */
 function shutdownView({ loadBalancer }: Cluster, { apiServer: { extraArgs } }: ClusterNode) {
-  const own = argValue(extraArgs, SHUTDOWN_DELAY);
+  const userDelay = argValue(extraArgs, SHUTDOWN_DELAY);
   // null means that the user has removed the flag
-  const delay = own === undefined ? loadBalancer.shutdownDelay : own;
+  const delay = userDelay === undefined ? loadBalancer.shutdownDelay : userDelay;
   const delayMs = parseDuration(delay ?? '') ?? 0;
   const seconds = Math.ceil(delayMs / 1000);
 
@@ -97,7 +101,10 @@ function shutdownView({ loadBalancer }: Cluster, { apiServer: { extraArgs } }: C
   };
 }
 
-/** The host directory with a component's certificates. kube-apiserver gets all of `PKI` if the files for an external etcd are in it. */
+/**
+ * The host directory with a component's certificates. With `spec.leastPrivilege`, each component has its own, except that
+ * kube-apiserver gets all of `PKI` if the files for an external etcd are in it.
+ */
 function pkiDir({ leastPrivilege, etcd }: Cluster, component: PodComponent): string {
   if (!leastPrivilege) return PKI;
 
@@ -128,8 +135,9 @@ function auditLogDir({ leastPrivilege }: Cluster, node: ClusterNode): string | n
 }
 
 /**
- * An API server uses only its local member, as with kubeadm. etcd's client uses all listed members in turn, and each of its connections notices a
- * dead one separately, so one failed machine would make writes fail on all others (kubernetes/kubernetes#128812).
+ * Unless etcd is external, an API server uses only its local member, as with kubeadm. etcd's client uses all listed members in
+ * turn, and each of its connections notices a dead one separately. So one failed machine would make writes fail on all others
+ * (kubernetes/kubernetes#128812).
  */
 function etcdOf({ etcd }: ViewInput['cluster'], node: ClusterNode) {
   if (etcd.kind === 'external') {

@@ -8,6 +8,7 @@ import { hasApi, type ViewInput, type ViewSources } from './common.ts';
 
 /** The variables ("views") for the templates in `templates/kubelet`. */
 
+/** @param dropIn the text of the kubelet's rendered systemd drop-in */
 export function kubeletConfigView({ cluster, node }: Pick<ViewInput, 'cluster' | 'node'>, dropIn: string) {
   const isJoinedWorker = node.role === 'worker' && hasApi(cluster);
   return {
@@ -18,7 +19,7 @@ export function kubeletConfigView({ cluster, node }: Pick<ViewInput, 'cluster' |
     hasServerCertificate: node.kubelet.serverCertificates && hasApi(cluster),
     isControlPlane: node.role === 'control-plane',
     isJoined: hasApi(cluster),
-    // a drop-in from a template of the user may not create this link
+    // `RESOLV_CONF` is a link that the built-in drop-in creates; a drop-in from the user's template may not
     resolvConf: dropIn.includes(RESOLV_CONF) ? RESOLV_CONF : null,
     // a worker registers with its taints, so that no pod is scheduled before `apply` sets them through the API
     taints: isJoinedWorker ? node.taints.map((taint) => ({ ...taint, value: taint.value ?? null })) : [],
@@ -79,7 +80,7 @@ export const KUBELET_DROP_IN_SOURCES: ViewSources<ReturnType<typeof kubeletDropI
   pollsServer: [['spec', 'staticPods']],
 };
 
-/** Placeholder for the token while a plan is only checked. */
+/** Stands for the token in the view, which is filled without keys. `kubeletConfig` in `../node-files.ts` inserts the real one. */
 const NO_TOKEN = '[secret]';
 
 /**

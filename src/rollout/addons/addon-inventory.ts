@@ -27,12 +27,15 @@ export async function currentInventory(api: ApiClient, desired: DesiredAddons) {
 
   await mapConcurrent([...records], async ([name, record]) => {
     const { helm, awaited, isUnfinished, isInstalledOnce } = record;
+    // A release that is no longer in the cluster file, and that Helm no longer has, was uninstalled manually. A release with
+    // `isInstalledOnce` was handed over to another tool, so its record is kept.
     const isUnwantedRelease = helm && !isInstalledOnce && !desired.charts.map(releaseName).includes(name);
     if (isUnwantedRelease && !(await listRevisions(api, helm)).length) {
       records.delete(name);
       return;
     }
 
+    // after an interrupted Helm run (`isUnfinished`), ready workloads do not show that the upgrade is complete
     if (!awaited || isUnfinished) return;
     const pending = await unready(api, awaited, retryFor(0)).catch(ignoreBootstrapError);
     const hasBecomeReady = pending?.length === 0;
@@ -54,13 +57,14 @@ export async function currentInventory(api: ApiClient, desired: DesiredAddons) {
 function assignDefinitions({ objects, records }: AddonInventory, desired: DesiredAddons): void {
   for (const chart of desired.charts) {
     const record = records.get(releaseName(chart));
+    // skip charts that are not installed or are already converted, and those whose definitions are unknown without Helm
     if (!record || record.crds || chart.lacksHelm) continue;
 
-    const own = chart.definitions.filter(
+    const owned = chart.definitions.filter(
       (each) =>
         objects.has(lineOf(each)) && !fileWith(desired, each) && !conflictingCharts(desired, chart, each).length,
     );
-    for (const each of own) objects.delete(lineOf(each));
-    records.set(releaseName(chart), { ...record, crds: own.map(objectName) });
+    for (const each of owned) objects.delete(lineOf(each));
+    records.set(releaseName(chart), { ...record, crds: owned.map(objectName) });
   }
 }

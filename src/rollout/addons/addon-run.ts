@@ -22,9 +22,9 @@ import type { ObjectChange } from '../plan/types.ts';
 import type { BrokenRelease } from './release-pods.ts';
 
 /**
- * The types and helpers that both kinds of addons share: files in `addons/`, and Helm charts. The "inventory" is the
- * ConfigMap that records what was installed: one line for each object of a file, and a record for each release or file
- * that is not ready yet.
+ * The types and helpers that both kinds of addons share: files in `addons/`, and Helm charts. The "inventory" is the ConfigMap
+ * that records what was installed. It has one line for each object of a file, a record for each Helm release, and a record for
+ * each file that is not ready yet.
  */
 
 /** An API, and what the cluster records about its addons. */
@@ -132,7 +132,7 @@ export function owningRelease(live: JsonMap): string | undefined {
   return ref && releaseName(ref);
 }
 
-/** Helm's annotations for the objects of a release; without one, a patch that removes them. */
+/** Helm's annotations for the objects of a release. Without `ref`, the values are null, which removes them in a merge patch. */
 export const releaseAnnotations = (ref?: ReleaseRef): JsonMap => ({
   'meta.helm.sh/release-name': ref?.release ?? null,
   'meta.helm.sh/release-namespace': ref?.namespace ?? null,
@@ -156,7 +156,7 @@ export function isFromRelease(context: AddonsContext<unknown>, object: ObjectRef
 export async function awaitReady(run: AddonsRun, addon: string, objects: readonly ObjectRef[]): Promise<void> {
   const { api, retry, seconds, signal } = run;
   const watch = watchObjects(api, objects.map(objectPath));
-  const onPending = (now: readonly string[]) => run.onPending(addon, now);
+  const onPending = (reasons: readonly string[]) => run.onPending(addon, reasons);
   const check = async () => checkResult(await unready(api, objects, retry));
   const pending = await waitFor(check, { seconds, signal, watch, onPending });
   if (!pending.length) return;

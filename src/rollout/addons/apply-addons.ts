@@ -66,7 +66,9 @@ export async function applyAddons(run: AddonsRun): Promise<void> {
   await uninstallCharts(run);
 }
 
-/** A paused Cilium is left to `applyCilium` and `finishCilium`. */
+/**
+ * While the caller replaces Cilium's agents itself (`AddonsRun.pausedCilium`), only `applyCilium` and `finishCilium` change it.
+ */
 const isPausedCilium = (run: AddonsRun, chart: RenderedChart) => chart.isCilium && run.pausedCilium !== undefined;
 
 const isChart = (addon: Addon | RenderedChart): addon is RenderedChart => 'release' in addon;
@@ -164,7 +166,8 @@ async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonOb
   const due = found.filter(({ object }) => !isDone(object, inventory));
   // only objects that the file creates enter the inventory, so that existing ones are kept when the file is deleted
   const toCreate = due.filter(({ before }) => isFile && !before).map(({ object }) => object);
-  // record them before applying, so that an interrupted run leaves none untracked. Jobs follow afterwards: once recorded, they never run
+  // Record them before applying, so that an interrupted run leaves none untracked. Jobs are recorded only after they were
+  // created, because a Job that is in the inventory is never applied again.
   const withoutJobs = toCreate.filter(({ kind }) => kind !== 'Job');
   await addToInventory(run, withoutJobs);
 
@@ -190,6 +193,7 @@ async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonOb
   return found.map(({ target }) => target);
 }
 
+/** Records the workloads among these objects as not ready yet, so that this run or a later one waits for them. */
 async function addToAwaited(run: AddonsRun, addon: string, objects: readonly ClusterObject[]): Promise<void> {
   const before = run.inventory.records.get(addon)?.awaited ?? [];
   const added = objects.filter((each) => workloadKind(each) && !before.map(keyOf).includes(keyOf(each)));
@@ -210,7 +214,7 @@ async function deleteAddon(run: AddonsRun, object: ClusterObject, line: string):
   await deleteObject(api, path, name, retry, { propagationPolicy: 'Background' });
 
   const check = async () => checkResult((await readObject(api, path, name, retry)) ? ['its finalizers'] : []);
-  // its operator may have to clean up, so wait for this object before deleting the operator
+  // an operator may have to run the object's finalizers, so wait until the object is gone: the operator may be deleted next
   const left = await waitFor(check, { seconds: DELETE_SECONDS, signal, watch: watchObjects(api, [path]) });
   if (left.length) throw new BootstrapError('failed', `${name} is still being deleted: it waits for ${left.join()}`);
 

@@ -46,7 +46,7 @@ interface ReleaseRun {
 interface ChartRun extends ReleaseRun {
   /** The state of the release before the first step. */
   readonly found: ReleaseState;
-  /** When to wait for its workloads. Otherwise, a later step does. */
+  /** When to wait for its workloads; `if-revertible` means only if there is a fallback. Otherwise, a later step waits. */
   readonly waits: 'always' | 'if-revertible' | 'never';
   hasStartedHelm?: boolean;
 }
@@ -57,7 +57,10 @@ type Step = (chart: ChartRun) => Promise<void>;
 interface StateSteps {
   /** Each step records its result in the cluster, so that the next run finds the state that follows from it. */
   readonly steps: readonly Step[];
-  /** Whether a failure after Helm has started is rolled back. The target is always the revision that this run found deployed. */
+  /**
+   * Whether a failure after Helm has started is rolled back to the fallback. `if-announced`: only if the plan that the user has
+   * confirmed mentions the rollback.
+   */
   readonly rollback: 'never' | 'always' | 'if-announced';
 }
 
@@ -99,7 +102,11 @@ export async function applyChart(run: AddonsRun, chart: RenderedChart, waits: Ch
   }
 }
 
-/** Never roll back to a release that was already broken, even in a run that resumes this one. A paused Cilium has its own target. */
+/**
+ * Corrects the fallback of a release. A release that was already broken gets none, and loses the recorded one too, so that a run
+ * that resumes this one does not roll back either. A paused Cilium may only return to the revision that its old agents still run
+ * (`AddonsRun.pausedCilium`).
+ */
 async function withSafeFallback(run: AddonsRun, chart: RenderedChart, found: ReleaseState): Promise<ReleaseState> {
   const isBroken = run.plan?.broken.has(releaseName(chart));
   const paused = chart.isCilium ? run.pausedCilium : undefined;
@@ -189,6 +196,7 @@ async function awaitDaemonSet(run: AddonsRun, name: string, daemonSet: ObjectRef
   const countNodesDown = async () => (await listNodes(api)).filter((node) => !isReady(node)).length;
   const readCount = async (field: string) => numberAt(await api.get(objectPath(daemonSet)), 'status', field);
 
+  // while a node is down, the DaemonSet cannot become completely ready, so the wait is shorter
   const seconds = (await countNodesDown()) ? Math.min(run.seconds, scaled(90)) : run.seconds;
   const updatedBefore = await readCount('updatedNumberScheduled');
   await awaitReady({ ...run, seconds }, name, [daemonSet]).catch(async (error: unknown) => {
@@ -228,14 +236,15 @@ async function upgrade(chartRun: ChartRun): Promise<void> {
   rejectUnplanned(chartRun, changes);
   warnOfKept(run, name, removed);
 
-  const ofFiles = adopted.filter(({ object }) => isInInventory(inventory, object));
-  // leaves out the objects that an interrupted run has created for this release
-  const ofOthers = adopted.filter((each) => ofFiles.includes(each) || owningRelease(each.live) !== name);
+  const adoptedFromAddonFiles = adopted.filter(({ object }) => isInInventory(inventory, object));
+  // "Adopted" objects existed before they moved into the release, so a rollback must not delete them. Objects that an
+  // interrupted run has created for this release look the same, and are left out.
+  const preexisting = adopted.filter((each) => adoptedFromAddonFiles.includes(each) || owningRelease(each.live) !== name);
   await updateRecord(chartRun, {
     isUnfinished: true,
     fallback: fallback ? { revision: fallback.version, digest: before?.digest } : before?.fallback,
-    adopted: addLines(before?.adopted, ofOthers),
-    adoptedFromFiles: addLines(before?.adoptedFromFiles, ofFiles),
+    adopted: addLines(before?.adopted, preexisting),
+    adoptedFromFiles: addLines(before?.adoptedFromFiles, adoptedFromAddonFiles),
     awaited: workloadsIn(objects),
     rolledBack: undefined,
   });

@@ -95,7 +95,8 @@ export async function runUpgrade(
     }
   };
 
-  // Helm would create the namespace for its records, and then fail to create the one of the chart
+  // If the chart contains its own namespace, that is created here. Otherwise Helm would first create it for its records, and
+  // then fail to create the chart's copy.
   const ownNamespace = objects.find(({ kind, name }) => kind === 'Namespace' && name === namespace);
   if (ownNamespace && !(await readObject(api, PATHS.namespaces.named(namespace), objectName(ownNamespace), retry)))
     await applyForRelease([ownNamespace]);
@@ -163,6 +164,7 @@ export async function runRollback(
 
   const record = run.inventory.records.get(releaseName(chart));
   const kept = new Set(objects.map(keyOf));
+  // the upgrade has adopted these objects, and the target revision lacks them. They existed before, so they are not deleted
   const leaving = (lines: readonly string[] = []) => lines.map(refIn).filter((each) => !kept.has(keyOf(each)));
   await addToInventory(run, leaving(record?.adoptedFromFiles));
   const adoptedKeys = new Set(leaving(record?.adopted).map(keyOf));

@@ -10,7 +10,12 @@ import { groupByKey, listed } from '../../util/text.ts';
 import { openDiscovery, resolveObject } from '../objects/discovery.ts';
 import { type AddonsContext, type DesiredAddons, isInInventory, keyOf, owningRelease } from './addon-run.ts';
 
-/** Decides who owns each CustomResourceDefinition: replacing one with another copy removes fields from its stored objects. */
+/**
+ * Decides which file or chart may apply each CustomResourceDefinition. Several can contain a copy of the same one, and replacing
+ * it with an older copy removes fields from its stored objects. A chart has definitions in its folder `crds/`
+ * (`chart.definitions`), which bootstrap applies, or among its templates (`chart.objects`), which Helm installs. The "owner" of
+ * a definition from `crds/` is the release whose record in the inventory lists it.
+ */
 
 /** The same object in another list of objects, if it is there. */
 const copyIn = (objects: readonly AddonObject[], object: AddonObject) =>
@@ -20,7 +25,7 @@ const copyIn = (objects: readonly AddonObject[], object: AddonObject) =>
 export const fileWith = ({ files }: DesiredAddons, object: AddonObject): Addon | undefined =>
   files.find(({ objects }) => copyIn(objects, object));
 
-const isSame = (a: JsonMap, b: JsonMap): boolean => sameJson(a['spec'], b['spec']);
+const hasSameSpec = (a: JsonMap, b: JsonMap): boolean => sameJson(a['spec'], b['spec']);
 
 /** The other charts whose copy of an object conflicts with this chart's: it differs, or both charts have it among their templates. */
 export function conflictingCharts(
@@ -35,7 +40,7 @@ export function conflictingCharts(
     if (other === chart || !copy) return false;
 
     const isInBothReleases = isTemplate && inRelease !== undefined;
-    return isInBothReleases || !isSame(copy.data, object.data);
+    return isInBothReleases || !hasSameSpec(copy.data, object.data);
   });
 }
 
@@ -82,7 +87,7 @@ export const WOULD_LOSE_FIELDS = 'the copy in the chart lacks versions or fields
 
 /**
  * The objects in `crds/` that a changed chart applies, and owns afterwards. Reports those that it leaves unchanged.
- * @param isUpgrade only a higher version of the owner may remove fields
+ * @param isUpgrade the chart's version increases; only then may its copy remove fields from a definition that it owns
  * @throws BootstrapError `refused` if it would replace the copy of another chart
  */
 export async function ownDefinitions(context: AddonsContext, chart: RenderedChart, isUpgrade: boolean) {
@@ -98,6 +103,7 @@ export async function ownDefinitions(context: AddonsContext, chart: RenderedChar
     const file = fileWith(context, object);
     if (file) return { kind: 'left', why: `the copy in addons/${file.name} takes precedence` };
 
+    // if the templates of any chart contain the definition, Helm manages it, whatever the inventory says
     const inRelease = isDefinition(object) && charts.some((other) => copyIn(other.objects, object));
     const isOwner = !inRelease && isRecordedFor(context, releaseName(chart), object);
     const [rival] = isOwner ? [] : conflictingCharts(context, chart, object);

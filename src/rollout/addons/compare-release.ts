@@ -137,16 +137,18 @@ export async function compareRelease(
   async function compareKept(object: ClusterObject, old: ClusterObject): Promise<readonly ObjectChange[]> {
     const fields = differingFields(old.data, object.data);
     const live = await readLiveObject(api, object);
+    // without `resource`, the API does not know the kind, so the object could not be read
     if (!live) return object.resource ? [creationOf(object)] : changeOf(object, fields);
 
-    // only a changed manifest in an upgrade may remove fields. With an unchanged one, Helm 3 would revert a definition
-    // that was frozen before
+    // A definition may lose fields only if an upgrade changes its manifest. It is also frozen if its manifest is unchanged: the
+    // live definition may have been frozen before, and Helm 3 would now revert it to that manifest.
     const mustKeepFields = isDowngrade || !fields.length;
     if (mustKeepFields && isLossyDefinition(object, live)) {
       frozen.push(object);
       return [];
     }
 
+    // the live object is only compared if it can differ from the old manifest, because that needs a request for each object
     const mayDiffer = state === 'interrupted' || wasChangedOutside(live, releaseName(chart));
     const reverted = mayDiffer ? await patchedFields(api, object, live) : [];
     if (reverted.length) stale.push(object);

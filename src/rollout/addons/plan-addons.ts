@@ -132,7 +132,8 @@ export async function planAddons(
     if (failure) broken.set(releaseName(chart), failure);
   }
 
-  // without Helm, it is not known which objects a changed chart takes over, or which ones an earlier version created for a chart
+  // Nothing is pruned unless all desired objects are known. If Helm is not installed, that requires that each chart is
+  // unchanged, and that its record lists the objects of its `crds/`.
   const areDesiredObjectsKnown = charts.every(
     ({ chart, found }) => !chart.lacksHelm || (!needsHelm(found.state) && found.record?.crds),
   );
@@ -203,6 +204,7 @@ async function planFiles(planning: Planning): Promise<readonly ObjectChange[]> {
 
 /** The plan for a chart that needs no Helm run: its `updates` setting may have changed, or its workloads may still be awaited. */
 function unchangedChart(chart: LoadedChart, record: AddonRecord | undefined, isUnready: boolean) {
+  // `isInstalledOnce` means that another tool updates the release after its installation
   const isHandover = (record?.isInstalledOnce ?? false) !== chart.isInstalledOnce;
   if (isHandover) return changeOf(releaseName(chart), ['updates']);
   return changeOf(releaseName(chart), isUnready ? AWAITED : []);
@@ -247,7 +249,7 @@ async function planPruning(
   planned: readonly ObjectChange[] | undefined,
 ) {
   const { api, inventory, files, prunes, warn, onHidden } = planning;
-  // an empty directory may still be waiting for git or a decryption tool
+  // an empty `addons/` prunes nothing: its files may only be missing because they were not checked out or decrypted yet
   if (!planned || !files.length) return { deleted: [], released: [] };
 
   const find = openDiscovery(api);
@@ -256,11 +258,12 @@ async function planPruning(
   for (const object of files.flatMap(({ objects }) => objects))
     desiredKeys.add(keyOf((await resolve(object)) ?? object));
 
-  const listedByHelm = new Set(planned.map(({ object }) => object));
+  const alreadyPlanned = new Set(planned.map(({ object }) => object));
+  // only a plan with read-only access passes `onHidden`
   const protection = openProtection(api, onHidden !== undefined);
   const found = await mapConcurrent([...inventory.objects], async (line) => {
     const object = await resolve(refIn(line));
-    if (!object || desiredKeys.has(keyOf(object)) || listedByHelm.has(objectName(object))) return [];
+    if (!object || desiredKeys.has(keyOf(object)) || alreadyPlanned.has(objectName(object))) return [];
     // without permission to read the object, the inventory decides
     if (!(await readLive(api, object, retryFor(10), onHidden))) return [];
     return [{ line, object, name: objectName(object), protectedObject: await protection(object) }];

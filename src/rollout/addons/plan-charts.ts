@@ -99,6 +99,8 @@ export async function planReleaseObjects(
     return changes;
   };
 
+  // Helm's dry run has failed, so the result of `helm template` is compared instead. `chart.failure` means that this has failed
+  // too. Both failures can be harmless if the chart needs objects that this run creates first.
   const planWithoutDryRun = async (error: BootstrapError) => {
     if (chart.failure) {
       const mayRenderLater = chart.needsCluster && createsBefore;

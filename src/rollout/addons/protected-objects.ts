@@ -21,7 +21,7 @@ export type Protection = (object: ObjectRef) => Promise<string | undefined>;
 /**
  * Decides what `apply` never deletes, for files and for charts: objects of the protected kinds, and their owners, because the garbage
  * collector would delete them too. A StatefulSet or the resource of a database operator can own volume claims.
- * @param isReader read-only users may not list the protected objects to find their owners, so only the kind decides
+ * @param isReader a read-only user cannot list the protected objects to find their owners, so only the kind decides
  */
 export function openProtection(api: ReadingApi, isReader = false): Protection {
   const byNamespace = new Map<string | undefined, Promise<ReadonlyMap<string, string>>>();

@@ -33,20 +33,21 @@ async function listPodsOf(api: ApiClient, { namespace = '', name, data }: Cluste
   return pods.filter((pod) => isOwned(pod) && !isTerminating(pod) && !isFinished(pod));
 }
 
-/** Pods that are starting, or whose node is down, do not make a workload broken. */
+/** Why a workload is broken; undefined if it is not. Pods that are starting, or whose node is down, do not count. */
 async function checkWorkload(api: ApiClient, workload: ClusterObject): Promise<BrokenRelease | undefined> {
   const [pending] = await unready(api, [workload], retryFor(10));
   const pods = await listPodsOf(api, workload);
   if (!pods.length) return pending ? { why: pending, failing: [] } : undefined;
   if (pods.every(isReady)) return undefined;
 
-  const running = (await listNodes(api)).filter(runsPods).map(nameOf);
-  // a pod without a node only counts if a node would accept it
+  const nodesUp = (await listNodes(api)).filter(runsPods).map(nameOf);
+  // a pod on a node counts if that node is up; an unscheduled pod counts only if the workload as a whole is not ready
   const suspects = pods.filter(
-    (pod) => !isReady(pod) && (nodeNameOf(pod) ? running.includes(nodeNameOf(pod)) : pending),
+    (pod) => !isReady(pod) && (nodeNameOf(pod) ? nodesUp.includes(nodeNameOf(pod)) : pending),
   );
   const input = { api, signal: new AbortController().signal };
   const errors = await mapConcurrent(suspects.slice(0, MAX_PODS), (pod) => errorOf(input, pod));
+  // not broken if each pod has no error, or is only starting
   if (errors.every((error) => error?.isStarting !== false)) return undefined;
 
   const failing = suspects.filter(hasFailed).map((pod) => ({ namespace: workload.namespace ?? '', name: nameOf(pod) }));
@@ -110,7 +111,7 @@ function usesChange(value: Json | undefined, old: ClusterObject, next: ClusterOb
 }
 
 /**
- * Warnings about ConfigMaps and Secrets that change while the pods that use them keep running. Pure.
+ * Warnings about ConfigMaps and Secrets that change while the pods that use them keep nodesUp. Pure.
  * @param before the installed objects, by `keyOf`
  */
 export function describeUnreadSettings(objects: readonly ClusterObject[], before: ReadonlyMap<string, ClusterObject>) {

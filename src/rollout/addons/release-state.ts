@@ -93,8 +93,9 @@ function decideState(facts: ReleaseFacts): ChartState {
   return facts.deployed ? 'changed' : 'new';
 }
 
+/** A chart with `isInstalledOnce` is only installed by bootstrap. Once it has become ready, another tool updates it. */
 function isLeftToAnotherTool(facts: ReleaseFacts): boolean {
-  // that tool may have deleted the release
+  // that tool may have deleted Helm's release, so the digest in our record counts too
   const wasDeployed = Boolean(facts.deployed ?? facts.record?.digest);
   return facts.chart.isInstalledOnce && wasDeployed && wasSeenReady(facts);
 }
@@ -130,11 +131,16 @@ function findUndeployedBase(facts: ReleaseFacts): StoredRevision | undefined {
   return newest?.status === 'uninstalled' ? undefined : newest;
 }
 
+/** The deployed revision, if it is known to have worked, and is not the desired one already. */
 function findFallback(facts: ReleaseFacts): HelmRelease | undefined {
   const hasWorked = wasSeenReady(facts) || facts.record?.fallback !== undefined;
   return hasWorked && !facts.isDesired ? facts.deployed : undefined;
 }
 
+/**
+ * Whether a revision has the desired chart and values: by the digest in its description if possible, otherwise by comparing
+ * them.
+ */
 async function matchesChart(
   api: ApiClient,
   chart: LoadedChart,

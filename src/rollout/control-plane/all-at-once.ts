@@ -16,7 +16,10 @@ import { controlPlaneChecks } from './steps.ts';
  * of expired certificates.
  */
 
-/** Why the gates are skipped and all nodes change at the same time: the cluster is new, or its control plane is already down. */
+/**
+ * Why the gates (the safety checks before a restart) are skipped, and all nodes change at the same time: the cluster is new, or
+ * its control plane is already down. The result is an `Exception` of `../disrupt-node.ts`.
+ */
 export const exceptionOf = (mode: Mode) => (mode === 'first-boot' ? 'new' : 'dead');
 
 /** Seconds that the pods of a new cluster usually need at most. Asking the container runtime earlier would only delay them. */
@@ -39,17 +42,17 @@ const NOT_HEALTHY = {
  */
 export async function startAllAtOnce(context: ApplyContext, steps: readonly RevisionStep[], mode: Mode): Promise<void> {
   const began = performance.now();
-  const isRenewal = mode === 'renewal';
+  const renewsExpired = mode === 'renewal';
 
   // no automatic rollback: there is no working revision to return to
   const withoutRollback = { ...context, confirmSeconds: 0 };
 
-  let isAnyNodeLost = false;
+  let hasAnyNodeFailed = false;
   const start = async (staged: RevisionStep) => {
     const step = { ...staged, permit: withoutGates(exceptionOf(mode)) };
     const { name } = step.node;
     try {
-      const checks = startupChecks(context, step, mode, () => isAnyNodeLost);
+      const checks = startupChecks(context, step, mode, () => hasAnyNodeFailed);
       for (const action of buildContainerdActions(withoutRollback, checks, step)) {
         const pending = await runAction(context, name, action);
         if (pending.length)
@@ -60,7 +63,7 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
       return { step, pending: await runAction(context, name, activation) };
     } catch (error) {
       // ends the wait on the other nodes, whose etcd members may never get a quorum without this one
-      isAnyNodeLost = true;
+      hasAnyNodeFailed = true;
       if (!(error instanceof BootstrapError) && !context.signal.aborted) throw error;
       return { step, pending: [errorCheck(name, error)] };
     }
@@ -71,7 +74,7 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
   if (context.signal.aborted && failed.length) throw interrupted([{ node: 'the cluster', confirmSeconds: 0 }]);
 
   // a renewal is committed on every healthy node. In the other modes, nothing is committed unless all nodes are healthy
-  if (isRenewal || !failed.length) {
+  if (renewsExpired || !failed.length) {
     // a commit that fails on one node must not end the commits on the others
     const healthy = outcomes.filter(({ pending }) => !pending.length);
     const commits = await Promise.allSettled(healthy.map(({ step }) => commitStep(withoutRollback, step, began)));
@@ -80,9 +83,9 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
   }
   if (!failed.length) return;
 
-  const reports = await Promise.all(failed.map(({ step, pending }) => describeFailure(step, pending, isAnyNodeLost)));
+  const reports = await Promise.all(failed.map(({ step, pending }) => describeFailure(step, pending, hasAnyNodeFailed)));
   const timedOut = failed.some(({ pending }) => anyTimedOut(pending));
-  const { failure, hint } = isRenewal ? NOT_HEALTHY : NOT_STARTED;
+  const { failure, hint } = renewsExpired ? NOT_HEALTHY : NOT_STARTED;
   throw new BootstrapError('failed', [failure, ...reports].join('\n'), { hint, timedOut });
 }
 

@@ -30,8 +30,8 @@ async function memberAt(observer: Observer, peerUrls: readonly string[]): Promis
 }
 
 /**
- * Attempts a membership change, and reports it as pending if etcd responds with "unhealthy cluster". It does so until all voters have
- * been connected for 5 s, for example after a restart (etcd, server.go: HealthInterval).
+ * Attempts a membership change, and reports it as pending if etcd responds with "unhealthy cluster". etcd gives that response
+ * until all voters have been connected for 5 s, for example after a restart (etcd, server.go: HealthInterval).
  */
 async function tryChange(observer: Observer, change: Parameters<Observer['changeMembers']>[0]): Promise<CheckResult> {
   try {

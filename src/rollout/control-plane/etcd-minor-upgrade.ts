@@ -35,6 +35,7 @@ export async function etcdMinorUpgrades(
       const to = releaseIn(desired(planned), 'etcd');
       if (!from || !to || minorsBetween(from, to) < 1) return [];
 
+      // once this node and those before it are upgraded, does any member still run the old minor version, or an older one?
       const done = new Set(nodes.slice(0, i + 1).map(({ node }) => node.name));
       const isOldMemberLeft = [...running].some(([other, processes]) => {
         const release = releaseIn(processes, 'etcd');

@@ -37,9 +37,12 @@ export interface Gates {
   readonly controlPlane: readonly ManagedNode[];
   /** All control-plane nodes in the cluster file. */
   readonly nodes: readonly string[];
-  /** The change cannot wait for new etcd members, because none can join before it is done. */
+  /** The change cannot wait until more etcd members have joined, because none can join before it is done. */
   readonly keepsMembers?: boolean | undefined;
-  /** Nodes that an earlier run has started together with this one. Their unconfirmed revisions do not block it, or none could go first. */
+  /**
+   * Nodes that an earlier run has started together with this one. They all have unconfirmed revisions, which must not block this
+   * node: otherwise each would wait for the others.
+   */
   readonly startedTogether?: ReadonlySet<string>;
   /** The node's etcd member accepts no connection until it is restarted, so waiting for a safer moment cannot help. */
   readonly isStuck?: boolean | undefined;

@@ -61,15 +61,17 @@ const NO_SLOW_FAILURES: SlowChecks = { kubelet: undefined, crashes: new Map(), c
 interface Memory extends Pick<StepExpectations, 'isFirstBoot'> {
   /** `performance.now()` until which pods that have not crashed are assumed to be starting. */
   readonly startingUntil?: number;
-  /** Restarts of each pod that are not crashes, by UID: those before the step, and those while etcd or kube-apiserver was down. */
+  /** Restarts that are not crashes, by pod UID: those before the step, and those while etcd or kube-apiserver was down. */
   restarts: ReadonlyMap<string, number>;
+  /** The mirror pods that must disappear, because the step removes their manifests. */
   readonly stops: readonly string[];
   /** User-defined static pods that must be checked. */
   readonly changed: ReadonlySet<string>;
-  /** Undefined if the kubelet is not restarted. */
+  /** The renewals of the kubelet's Lease that were seen so far; undefined if the step does not wait for a heartbeat. */
   readonly renewals?: HeartbeatTracker | undefined;
   /** `performance.now()` at the first of the consecutive checks in which the kubelet was healthy. */
   healthySince?: number | undefined;
+  /** The last results of the slow checks, and their `performance.now()`. */
   slow?: { readonly at: number; readonly seen: SlowChecks };
 }
 

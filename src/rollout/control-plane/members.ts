@@ -81,10 +81,13 @@ export function memberChanges(
   const joins = desired.flatMap(({ member, hasData, ...own }): readonly PendingMember[] => {
     if (!chosen.has(own.node)) return [];
     const isPresent = hasData || etcd.answering.has(own.node);
-    // an empty name means that the member was added but has never started. A learner that has started is kept only with its data:
-    // the leader remembers its log position, so an empty disk cannot take its place
+    // An earlier run may have added the member already. It can be used if it has never started, which its empty name shows. A
+    // learner that has started can only be used if it still has its data: the leader remembers its log position, so an empty
+    // disk cannot take its place.
     const isAlreadyAdded = member && (member.name === '' || (member.learner && isPresent));
     if (isAlreadyAdded) return [{ ...own, member, replaces: undefined }];
+    // a node with data or a running member needs no change. Any other gets a new member, which replaces its old one, if it had
+    // one
     if (isPresent) return [];
     return [{ ...own, member: undefined, replaces: member }];
   });

@@ -47,7 +47,10 @@ export interface ClusterView {
   };
 }
 
-/** Observes the control-plane nodes through their transports. It never throws: whatever cannot be checked is reported as unhealthy. */
+/**
+ * Observes the control-plane nodes. A component that cannot be checked is reported as unhealthy. The methods that run commands
+ * on a node or change etcd can still throw.
+ */
 export interface Observer {
   /** Records the restart counts of the node's pods, so that `readiness` reports only later restarts. */
   begin(node: ManagedNode, step: StepExpectations): Promise<void>;

@@ -57,7 +57,7 @@ export interface RolloutRequest
   /** If etcd has lost its data on all nodes, a new etcd cluster is created. */
   readonly createsNewEtcd?: boolean | undefined;
   /**
-   * Called before any other check if the plan ends the emulation of the previous minor.
+   * Called if the plan ends the emulation of the previous minor version, before the rules can reject the change.
    * @throws to prevent that
    */
   readonly onEmulationEnd?: (end: EmulationEnd) => void;
@@ -103,6 +103,8 @@ export async function planFromNodes(
   if (!isOutdated) await rejectMovedCluster(request, surveyResult);
 
   const situation = { ...surveyResult.situation, needsRecovery: await lacksDataForQuorum(request, surveyResult) };
+  // No member joins or leaves if nothing may be changed, if the caller only changes files, if etcd is external, or while the
+  // initial members of a new cluster are still starting.
   const isMembershipFixed = isOutdated || keepsMembers || !request.hasOwnEtcd || isFirstBootInProgress(situation.nodes);
   const members = isMembershipFixed ? NO_MEMBER_CHANGES : memberChanges(request, surveyResult);
   const controlPlane = keepsMembers
@@ -161,7 +163,10 @@ export async function planFromNodes(
   };
 }
 
-/** Old members that have a quorum may be serving clients, although they do not respond to this program. */
+/**
+ * Warns about "old" members: those with certificates from before a rotation of the etcd CA. This program cannot connect to them,
+ * but if they have a quorum, they may still be serving clients.
+ */
 function warnOfOldMembers({ etcd }: Situation): readonly string[] {
   if (!etcd?.old?.size) return [];
   const cause = `etcd on ${[...etcd.old].join(', ')} has certificates from before a rotation of its CA`;
@@ -178,6 +183,7 @@ function warnOfOldMembers({ etcd }: Situation): readonly string[] {
  * @throws BootstrapError `refused` if the plan creates a cluster that already runs on other machines
  */
 export async function rejectSecondCluster(request: RolloutRequest, planned: Planned): Promise<void> {
+  // an open transaction means that an earlier run has begun this first boot, so the API server that responds can be its own
   const hasBegun = planned.survey.situation.nodes.some(({ facts }) => facts.transaction);
   if (planned.plan.mode !== 'first-boot' || hasBegun) return;
 

@@ -29,6 +29,7 @@ export async function surveyQuorumData(
 export async function lacksDataForQuorum(request: Surveyed, found: Survey): Promise<boolean> {
   const { nodes, etcd } = found.situation;
   const nodesWithData = nodes.filter(({ facts }) => facts.etcdData.length);
+  // no recovery is needed if etcd is external or has a quorum, if no node has data (a new cluster), or if all nodes have data
   if (!etcd || etcd.healthy.size || !nodesWithData.length || nodesWithData.length === nodes.length) return false;
 
   return !(await surveyQuorumData(request, found)).isEnough;

@@ -40,8 +40,9 @@ export function checkReadiness(input: ReadinessInput): CheckResult<FailedCheck> 
   const judged = input.pods.map(
     (pod): StaticPodStatus => ({ ...judgePod(pod, input), ...pod, mirror: mirrors?.get(pod.name) }),
   );
-  // a pod that was restarted during the step and is healthy now has not failed
+  // `crashes` is 0 for a pod that was restarted during the step but runs as desired now
   const crashing = judged.filter(({ crashes }) => crashes > 0);
+  // the pods whose mirror pods are judged. Crashing pods get their own message, and `apiServer` is undefined if it is healthy
   const withCurrentStatus = judged.filter(
     (pod) => !crashing.includes(pod) && (apiServer === undefined || isNewApiServerPod(pod)),
   );

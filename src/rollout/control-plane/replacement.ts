@@ -58,6 +58,7 @@ export function nextPreparationStep(facts: ReplacementFacts): PreparationStep {
   if (blocked) return blocked;
 
   if (!member) return { kind: 'add' };
+  // a member at another address cannot be the one for the new machine
   if (!isAt(member, facts.own.peerUrls)) return { kind: 'remove', member };
   if (member.learner) {
     // etcd learns the name of a member when it first starts
@@ -69,6 +70,7 @@ export function nextPreparationStep(facts: ReplacementFacts): PreparationStep {
 
   // a voting member that differs from the recorded old one is that of the new machine
   const isNew = facts.recorded?.node === facts.own.node && facts.recorded.oldMemberId !== member.id;
+  // the replacement is finished only if that member runs, with the desired manifests; otherwise the machine is replaced again
   const isRunning = member.healthy || !facts.disconnected.includes(member.id);
   if (isNew && isRunning && !facts.hasOutdatedPods) return { kind: 'joined' };
   return { kind: 'remove', member };
@@ -95,6 +97,7 @@ export function nextPromotionStep(facts: ReplacementFacts): PromotionStep {
   return { kind: 'promote', member };
 }
 
+/** The etcd member of the node that is replaced: the old one, or the one for its new machine. */
 function findOwnMember({ own, others, view, recorded }: ReplacementFacts): EtcdMemberView | undefined {
   const candidates = view.members.filter((member) => !others.some((other) => isOf(other, member)));
   const found = candidates.find((member) => isOf(own, member));

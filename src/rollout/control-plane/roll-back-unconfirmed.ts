@@ -34,7 +34,8 @@ async function hadExpired(planned: PlannedNode): Promise<boolean> {
 
 /**
  * Checks nodes that were rolled back to the desired revision, because no later step checks them.
- * @param began `performance.now()`
+ * @param rolledBack the result of `rollBackUnconfirmed`
+ * @param began when the rollout began, from `performance.now()`
  */
 export async function checkRolledBack(
   { observer, signal, onEvent }: ApplyContext,
@@ -75,10 +76,10 @@ export async function rollBackUnconfirmed(context: ApplyContext, request: Rollou
   const rolledBack = new Map<string, boolean | undefined>();
   const isRolling = plan.mode === 'rolling';
   const minorUpgrades = await etcdMinorUpgrades(survey, unconfirmedNodes, ({ running }) => running);
-  for (const [done, unconfirmed] of unconfirmedNodes.entries()) {
+  for (const [index, unconfirmed] of unconfirmedNodes.entries()) {
     const { node } = unconfirmed;
     const { name } = node;
-    const remaining = unconfirmedNodes.slice(done).map((each) => each.node.name);
+    const remaining = unconfirmedNodes.slice(index).map((each) => each.node.name);
     if (signal.aborted) throw interrupted([], remaining);
 
     const resolution = resolutionOf(await inspectUnwanted(observer, unconfirmed, isRolling, minorUpgrades.get(name)));
@@ -105,7 +106,7 @@ const whyUnwanted = ({ revision }: UnconfirmedNode): string =>
   `revision ${revision} was never confirmed and is no longer desired`;
 
 /**
- * Commits an unwanted revision, if its resolution allows that.
+ * Commits an unwanted revision if it works, or keeps it although it fails, as far as its resolution allows that.
  * @returns false if the revision must be rolled back instead
  */
 async function commitOrKeep(
@@ -120,7 +121,7 @@ async function commitOrKeep(
     isSettled = await commitIfReady(context, { ...unconfirmed, permit });
     if (isSettled || resolution !== 'commit-or-keep') return;
 
-    // the desired revision follows in the normal order: not before all pending members have joined etcd
+    // the failing revision is kept for now. The desired one follows in the normal order, after all new members have joined etcd
     await keepStep(context, { ...unconfirmed, permit }, [whyUnwanted(unconfirmed)]);
     isSettled = true;
   };
@@ -156,7 +157,10 @@ async function rollBackUnlessHarmful(
   return !isKept;
 }
 
-/** Reads only what can still change the resolution, because each request can fail. The other fields are false. */
+/**
+ * Gathers the input of `resolutionOf`. It stops at the first fact that decides the resolution, because each request can fail;
+ * the remaining fields are false.
+ */
 export async function inspectUnwanted(
   observer: Pick<Observer, 'cluster'>,
   planned: PlannedNode,

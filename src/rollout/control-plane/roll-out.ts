@@ -47,6 +47,7 @@ export async function rollOutPlan(
 
   const steps = await stageRevisions(context, request, planned);
   for (const joining of members.joining) {
+    // a learner is normally promoted in the step of its node. A node that got its files from user-data has no step
     const hasStep = steps.some((step) => step.joining === joining);
     if (joining.member && !hasStep) await promoteRunningLearner(context, joining);
   }
@@ -106,7 +107,10 @@ async function stageRevisions(
   return steps;
 }
 
-/** The components that already fail on a node that has kept a failed revision, and now only gets renewed certificates. */
+/**
+ * A node can keep a revision although it has failed (`keepStep`). If such a node now only gets renewed certificates, this
+ * returns the components that already fail, so that the step's readiness checks ignore them. Empty for all other nodes.
+ */
 async function findKeptFailures(
   observer: Observer,
   { node, plan, facts, expired }: PlannedNode,
@@ -152,10 +156,10 @@ async function rejectIfRunning(
   });
 
   // a renewal restarts no pods, so it is safe in any state
-  const isAlive = modeOf(situation, plan.nodes, request) !== plan.mode && plan.mode !== 'renewal';
-  if (!isAlive && !changedSincePlan.length) return;
+  const hasStarted = modeOf(situation, plan.nodes, request) !== plan.mode && plan.mode !== 'renewal';
+  if (!hasStarted && !changedSincePlan.length) return;
 
-  const message = isAlive
+  const message = hasStarted
     ? 'the control plane has started since this was planned, so its nodes must not be restarted all at once'
     : `${changedSincePlan.map(({ node }) => node.name).join(', ')} changed since this was planned`;
   const hint = 'run the command again: it creates a new plan';

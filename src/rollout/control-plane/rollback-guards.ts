@@ -10,7 +10,10 @@ import { currentRevisionFiles, type PlannedNode } from '../survey.ts';
  * revision, for example that no data is encrypted with a key that this revision lacks.
  */
 
-/** What a node runs after the rollback of its step. A revision that was never confirmed is rolled back to the current revision. */
+/**
+ * What a node would run after the rollback of its step. That is what it runs now, unless an earlier run has activated a revision
+ * without confirming it: then the node returns to its last confirmed revision.
+ */
 export async function readRollbackTarget(planned: PlannedNode): Promise<Running> {
   const fileSet = hasActivationStarted(planned.plan) ? await currentRevisionFiles(planned) : undefined;
   if (!fileSet) return planned.running;

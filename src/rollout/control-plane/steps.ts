@@ -38,10 +38,14 @@ export interface ControlPlaneStep extends RevisionStep {
   readonly joining?: PendingMember | undefined;
   /** The etcd member accepts no connections until it restarts, and this step only restores the files of its current revision. */
   readonly isStuck?: boolean;
+  /** The step raises etcd's quota while the alarm NOSPACE is active. */
   readonly raisesQuota?: boolean;
 }
 
-/** @param heartbeat after a rollback, the kubelet must connect to the API again */
+/**
+ * The readiness checks of a control-plane node, for its new revision and after a rollback.
+ * @param heartbeat the kubelet was restarted, so after a rollback it must renew its Lease again
+ */
 export function controlPlaneChecks(
   observer: Observer,
   node: ManagedNode,
@@ -88,6 +92,7 @@ export function rollingSteps(
       if (joining) await addMember(context, joining);
       const moveBack = etcdChange ? await moveMember(context, node) : undefined;
 
+      // `keepsMembers`: a rollback cannot wait until more etcd members have joined
       const awaitSafe = () => passGates(context, node.name, { ...gates, keepsMembers: true });
       const beforeRollback = async () => {
         // a revision from an earlier run may have run for hours, and other nodes may depend on this node now
@@ -96,7 +101,8 @@ export function rollingSteps(
       };
       const checks = memberChecks(context, { ...step, permit }, beforeRollback);
 
-      // no automatic rollback to a revision that can no longer start
+      // No timer for an automatic rollback if there is no working revision to return to, or if this is the last member of a
+      // minor upgrade of etcd, after which the old version can no longer start.
       const confirmSeconds = hasRollbackTarget && !minorUpgrade?.isLast ? context.confirmSeconds : 0;
       return buildRevisionActions(
         { ...context, confirmSeconds },

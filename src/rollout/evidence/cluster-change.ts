@@ -59,7 +59,9 @@ export async function clusterChange(
       if (!now.processes.size && !etcdData.length) return [];
 
       const wantsCurrentRevision = revisions.some((each) => each.number === current && each.digest === digest);
+      // `current` is the last confirmed revision, so desiring it while another one is unconfirmed means a rollback
       const isRollback = wantsCurrentRevision && unconfirmedIn(facts) !== undefined;
+      // the API server has run with the files of an unconfirmed revision, so it may have written data with them
       const hasServed = facts.transaction?.state === 'placed' && view.readyApis.has(node);
       const wanted = await loadOwnKeys(runningWith(fileSet), { agent, fileSet, revisions });
       return [{ node, now, wanted, isRollback, hasServed, etcdData }];
@@ -68,7 +70,7 @@ export async function clusterChange(
   const changes = (await Promise.all(compared)).flat();
 
   const isNewCluster = isFirstBootUnfinished(situation);
-  // includes new machines: their kube-apiservers write too
+  // the nodes whose API servers will write to etcd. Unlike `changes`, this includes new machines
   const writers = isNewCluster ? [] : controlPlane.filter(({ name }) => chosen.has(name));
   const change: ClusterChange = {
     ...request,
@@ -95,7 +97,7 @@ interface KeySource {
 }
 
 /**
- * Adds `ownKeys` to a configuration.
+ * Adds `ownKeys` to a configuration: the keys of an EncryptionConfiguration that the user provides, instead of bootstrap.
  * @throws BootstrapError if the node cannot be read
  */
 export async function loadOwnKeys(running: Running, source: KeySource): Promise<Running> {

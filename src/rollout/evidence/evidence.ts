@@ -44,6 +44,7 @@ export async function evidenceOfObjects(change: ClusterChange, api: ObjectReader
     readNetwork(api, networking),
     getsBalancers ? readBalancers(api, served) : undefined,
   ]);
+  // if a kubelet already uses the desired DNS domain, the domain in the API is left out, so that the rules see no change
   const isDomainTaken = isAlreadyInUse(change, ({ kubelet }) => kubelet?.['clusterDomain'] === networking.dnsDomain);
   return { network: isDomainTaken ? { ...network, dnsDomain: undefined } : network, balancers };
 }
@@ -51,6 +52,7 @@ export async function evidenceOfObjects(change: ClusterChange, api: ObjectReader
 /** Without an API, the address of the Service `kubernetes` is derived from the current flags of the API servers. */
 function networkInFlags({ running }: ClusterChange, desired: NetworkObjects['desired']): NetworkObjects {
   const addresses = [...running.values()].map((each) => apiAddress(readSubnets(each).serviceSubnets));
+  // if an API server already uses the desired address, there is no change to judge
   if (addresses.includes(apiAddress(desired.serviceSubnets))) return { desired };
   return { desired, serviceAddress: addresses.find(Boolean) };
 }

@@ -17,7 +17,7 @@ import { listed } from '../../util/text.ts';
  * objects, for the rules in `src/rules`. Also warns of configured ranges that are not in effect.
  */
 
-/** The part of the API client that etcd data can also provide. */
+/** The part of the API client that can also be implemented by reading etcd's data, without an API server. */
 export type ObjectReader = Pick<ApiClient, 'what' | 'request' | 'list'>;
 
 /**
@@ -48,6 +48,7 @@ export async function readNetwork(api: ObjectReader, desired: Networking): Promi
   };
 }
 
+/** The network plugin whose DaemonSet exists; the desired one if there are several. */
 async function findPlugin(api: ObjectApi, { plugin }: Networking): Promise<NetworkObjects['plugin']> {
   if (plugin === 'none') return undefined;
 
@@ -107,14 +108,15 @@ export async function podRangeWarnings(
 }
 
 /**
- * Call this if kube-proxy should use an HAProxy on its own machine. Undefined if that does not change its configuration.
+ * Call this if kube-proxy should use an HAProxy on its own machine. Returns the nodes and the load-balancer pods, so that a rule
+ * can check that each node has one. Undefined if kube-proxy's configuration does not change.
  * @param served nodes that get their HAProxy in this run
  */
 export async function readBalancers(api: ObjectReader, served: readonly string[]): Promise<Balancers | undefined> {
   const path = PATHS.configMaps.named('kube-system', 'kube-proxy');
   const proxy = await readObject(api, path, PROXY_CONFIG, retryFor(10));
   const server = serverIn(proxy?.data?.['kubeconfig.conf'] ?? '');
-  // kube-proxy does not use this HAProxy, or uses it already
+  // kube-proxy has no kubeconfig with a server, or already uses the HAProxy
   if (!server || server.port === PORTS.ownBalancer) return undefined;
 
   const [nodes, pods] = await Promise.all([

@@ -50,8 +50,10 @@ export async function judgeRollback(
   });
   if (!keyFile && !rejections.length) return {};
 
+  // the providers that encrypt new values now, and whose keys the previous revision lacks. `ownKeys` come from the user's file
   const lostWriters = findLostKeys(now, previous).filter(({ isWriter }) => isWriter);
-  // only a provider with a new name leaves values in etcd that prove that the new file was used
+  // A value in etcd begins with the name of its provider. So only a provider that the previous file lacks proves that the new
+  // file was used.
   const previousProviders = [...(previous.ownKeys?.values() ?? [])].flat().map(({ provider }) => provider);
   const addedProviders = lostWriters
     .map(({ provider }) => provider)
@@ -63,6 +65,7 @@ export async function judgeRollback(
     ({ field }) => field === 'spec.apiServer.extraArgs.encryption-provider-config',
   );
   const writesOnlyWithAdded = addedProviders.length === lostWriters.length;
+  // an API server that reloads this file uses the new keys without a restart
   const reloadsSameFile = findKeyFile(now) === findKeyFile(previous) && reloadsKeys(previous);
 
   return {

@@ -119,7 +119,7 @@ export async function removeOtherSubjects(api: ObjectApi, desired: ClusterObject
   return changes;
 }
 
-/** Admission control can change an object while it is stored. */
+/** Fails if a stored binding has subjects that were not applied: admission control can change an object while it is stored. */
 function rejectOtherSubjects(object: ClusterObject, stored: JsonMap): void {
   const { added } = subjectChanges(object, object.data, stored);
   if (!added) return;

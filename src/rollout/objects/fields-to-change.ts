@@ -73,6 +73,7 @@ function* mapDifferences(live: JsonMap, desired: JsonMap, owners: Owners, place:
   // if `{}` is desired, the live keys are defaults that the kube-apiserver has filled in
   if (isAtomicField && !Object.keys(desired).length) return;
 
+  // a key that only bootstrap owns is removed. That changes nothing if it has its default value, which the API server sets again
   const dropped = Object.keys(live).filter((key) => !(key in desired));
   for (const key of dropped) {
     const { own, others } = ownersOfKey(key);

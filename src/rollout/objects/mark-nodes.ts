@@ -71,6 +71,7 @@ export function missingTaints(node: Node, { once, always, registered = [] }: Nod
   const record = parseJson(recorded ?? '');
   const isUnrecorded = (taint: AnyTaint) =>
     recorded === undefined || listAt(record, 'unknown').includes(taintText(taint));
+  // `registered` has the taints with which the kubelet has registered its Node. They only matter where the record says nothing
   const fromRegistration = registered === 'unknown' ? [] : registered.filter(isUnrecorded).map(taintText);
   const setEarlier = [...listAt(record, 'taints'), ...fromRegistration];
 
@@ -83,6 +84,7 @@ export function missingTaints(node: Node, { once, always, registered = [] }: Nod
   );
   const added = missing.filter((taint) => !removed.includes(taint) && !unknown.includes(taint));
 
+  // a control-plane node that has just joined gets all its taints immediately
   const hasJustJoined = CONTROL_PLANE_LABEL in once.labels && !isSetUp(node);
   return {
     removed,
@@ -93,9 +95,9 @@ export function missingTaints(node: Node, { once, always, registered = [] }: Nod
 }
 
 /**
- * Compares a Node with its desired labels and taints. Only those from an earlier cluster file are removed, and only if they still have
- * that value.
- * @param mayEvict otherwise, the taints that evict pods are left for later, and so are those that they replace
+ * Compares a Node with its desired labels and taints. A label or taint is only removed if it came from an earlier cluster file,
+ * and still has that value.
+ * @param mayEvict if false, new taints that evict pods are left for later, and the taints that they would replace are kept
  * @returns `change`: undefined if the labels and taints are right. `patch`: undefined if their record is right too
  */
 export function compareMarks(node: Node, marks: NodeMarks, mayEvict = true) {
@@ -107,6 +109,8 @@ export function compareMarks(node: Node, marks: NodeMarks, mayEvict = true) {
 
   const settledTaints = marks.always.taints.filter((taint) => !postponed.includes(taint));
   const recordText = recordOf({ ...marks.always, taints: settledTaints }, unknown);
+  // the annotation is removed if there is nothing to record, except while taints are postponed: without it, they would look
+  // unrecorded
   const record = recordText === NO_MARKS && !postponed.length ? undefined : recordText;
   const changesRecord = record !== node.metadata?.annotations?.[RECORD];
   if (!change && !changesRecord) return { change, patch: undefined };

@@ -57,8 +57,8 @@ interface ApplyOneOptions {
 }
 
 /**
- * Server-side apply that leaves out fields which other managers own with another value. Only kubeadm's API endpoints and
- * images, and the subjects of bootstrap's own bindings, are overwritten.
+ * Server-side apply that leaves out fields which other managers own with another value. Only kubeadm's fields in `INHERITED`,
+ * the subjects of bootstrap's own bindings, and the fields of the managers in `overrides` are overwritten.
  * @returns the current object, or the result of the dry run
  * @throws BootstrapError `failed` with the kube-apiserver's error
  */

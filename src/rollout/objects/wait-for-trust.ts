@@ -62,7 +62,7 @@ export function waitForRootCas(
 /** The CAs that aggregated API servers should trust, by field of the ConfigMap; undefined = not checked. */
 type DesiredAuthentication = Readonly<Record<'client-ca-file' | 'requestheader-client-ca-file', Pem | undefined>>;
 
-/** Waits until the ConfigMap for aggregated API servers contains these CAs. Like `waitForRootCas`. */
+/** Waits until the ConfigMap for aggregated API servers contains these CAs. Returns and throws like `waitForRootCas`. */
 export function waitForAuthentication(
   api: ApiClient,
   desired: DesiredAuthentication,
@@ -84,9 +84,10 @@ function unsettledAuthentication(configMap: ConfigMap | undefined, desired: Desi
 }
 
 /**
- * Removes these CAs from the ConfigMap for aggregated API servers, and keeps all others. kube-apiservers only add their CAs to it, and never
- * remove one that has not expired (measured with 1.36.2; pkg/controlplane/controller/clusterauthenticationtrust). All of them must already
- * have stopped trusting these CAs, or they would add them again. Like `waitForRootCas`.
+ * Removes these CAs from the ConfigMap for aggregated API servers, and keeps all others. kube-apiservers only add their CAs to
+ * it, and never remove one that has not expired (measured with 1.36.2; pkg/controlplane/controller/clusterauthenticationtrust).
+ * All of them must already have stopped trusting these CAs, or they would add them again. Returns and throws like
+ * `waitForRootCas`.
  */
 export function removeFromAuthentication(
   api: Pick<ApiClient, 'what' | 'request' | 'get'>,

@@ -43,7 +43,8 @@ const authoritiesIn = (files: readonly NodeFile[]): readonly Certificate[] =>
   files.flatMap(({ content }) => certificatesIn(content.toString())).filter(({ x509 }) => x509.ca);
 
 export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: ExpiredInput) {
-  // the node keeps its extension of a desired certificate, which may have expired long ago
+  // A node can extend the lifetime of its certificates itself. It then keeps the extended certificate instead of the desired
+  // one, so it does not matter if the desired one has expired.
   const isExtended = (file: NodeFile) => facts.extended?.includes(file.path) && isOnNode(file, facts);
   const files = certificateFiles(fileSet).filter((file) => !isExtended(file));
   const expiredAt = expiryReader(files, facts.clock);
@@ -91,15 +92,16 @@ export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: Expired
  */
 export function isFromOtherCa(fileSet: NodeFiles, text: Buffer | string | undefined, installed?: Buffer): boolean {
   const desired = fileSet.files.find(({ path }) => path === KUBELET_CLIENT_CERTIFICATE);
-  const [own] = certificatesIn(text?.toString() ?? '');
+  const [current] = certificatesIn(text?.toString() ?? '');
   const [delivered] = certificatesIn(desired?.content.toString() ?? '');
-  if (!own || !delivered) return false;
+  if (!current || !delivered) return false;
 
   const authorities = authoritiesIn(certificateFiles(fileSet));
   const issuer = authorities.find((ca) => isIssuedBy(delivered, ca));
-  if (!issuer || isIssuedBy(own, issuer)) return false;
+  if (!issuer || isIssuedBy(current, issuer)) return false;
+  // a CA of this cluster: it has the name of the desired issuer, or is in the desired files or the installed bundle
   const known = [...authorities, ...certificatesIn(installed?.toString() ?? '')];
-  return own.issuer.equals(issuer.subject) || known.some((ca) => isIssuedBy(own, ca));
+  return current.issuer.equals(issuer.subject) || known.some((ca) => isIssuedBy(current, ca));
 }
 
 /**

@@ -55,7 +55,10 @@ export function leftovers(fileSet: NodeFiles, facts: PlanFacts): readonly IndexE
   return facts.index.filter(({ path }) => !desired.has(path) && facts.files.has(path));
 }
 
-/** The facts of a node with these files. The state of its kubelet and other files in the manifests directory are unknown. */
+/**
+ * The facts of a node with these files. The state of its kubelet and other files in the manifests directory are unknown.
+ * @param options.isKnown the node counts as set up, with a current revision
+ */
 export function factsOfFiles(files: readonly NodeFile[], { isKnown }: { isKnown: boolean }): PlanFacts {
   const index = files.map((file) => ({
     path: file.path,
@@ -83,6 +86,7 @@ function planWrite(input: FileChangesInput, file: NodeFile, installed: FileFacts
   const old = rewritten ? normalizeForeignManifest(input, file) : file.content;
   const oldContent = before ? (old ?? 'unknown') : undefined;
   const recorded = input.facts.index.find(({ path }) => path === file.path);
+  // a diff hides the secret values that are known now, so content with any others is not shown at all
   const hasOtherSecrets = hasUnknownSecrets(file.content, file.secrets) || hasUnknownSecrets(old, recorded?.secrets);
   const isSecret = file.sensitive || hasOtherSecrets || isRootOnly(input, file, installed);
   const { path, effect, content } = file;
@@ -93,7 +97,7 @@ function planWrite(input: FileChangesInput, file: NodeFile, installed: FileFacts
     before,
     after,
     rewritten,
-    ...describeContent(input, isSecret || losesSecret(file, old, content), oldContent, content),
+    ...describeContent(input, isSecret || mayRevealSecret(file, old, content), oldContent, content),
   };
 }
 
@@ -132,15 +136,16 @@ function planRemoval(input: FileChangesInput, entry: IndexEntry): FileChange {
     rewritten: true,
     before: installed && installedStateOf(installed),
     after: undefined,
-    ...describeContent(input, isSecret || losesSecret({ path, effect }, old), old, undefined),
+    ...describeContent(input, isSecret || mayRevealSecret({ path, effect }, old), old, undefined),
   };
 }
 
 /**
- * Whether the diff could reveal a secret that only the old content has. The contents decide, because a file that another tool has
- * written has no record of its secrets: kubeadm's controller-manager.conf contains a private key. In manifests, the diff hides each secret itself.
+ * Whether a diff could reveal a secret: the old content has a key, the new one is certainly secret, or only the old one looks
+ * secret. The last case does not apply to manifests, whose diffs hide each secret. The contents decide, because a file of
+ * another tool has no record of its secrets: kubeadm's controller-manager.conf contains a private key.
  */
-function losesSecret({ path, effect }: Pick<NodeFile, 'path' | 'effect'>, before = NOTHING, after = NOTHING): boolean {
+function mayRevealSecret({ path, effect }: Pick<NodeFile, 'path' | 'effect'>, before = NOTHING, after = NOTHING): boolean {
   const old = secrecyOf({ kind: 'file', path, content: before });
   const next = secrecyOf({ kind: 'file', path, content: after });
   if (holdsKey(before.toString('latin1')) || next === 'certain') return true;
@@ -158,7 +163,11 @@ type Description = Pick<FileChange, 'sensitive' | 'diff' | 'certificates'>;
 
 const NOTHING: Buffer = Buffer.alloc(0);
 
-/** What the plan may show of a file's content before (undefined = missing) and after the change (undefined = deleted). */
+/**
+ * What the plan may show of a file's content.
+ * @param before undefined if the file is missing; `unknown` if it exists but was not read
+ * @param after undefined if the file is deleted
+ */
 function describeContent(
   { now }: FileChangesInput,
   isSecret: boolean,

@@ -66,6 +66,7 @@ export function withStaleState(
 
   // without a running kubelet, evicted pods would never terminate
   const drains = facts.kubelet.active === 'active' && !keepsExiting(facts.kubeletProcess);
+  // the reserved CPUs change; `withDrainsForMovedPods` decides later whether that needs a drain too
   const isAtRisk = drains && findReservationChange(asSettings(currentSetup), asSettings(desiredSetup));
   const marked = isAtRisk ? { ...plan, cpuStateAtRisk: inRootDir(desiredSetup, cpuManager.file) } : plan;
   if (!changed.length) return marked;

@@ -70,6 +70,7 @@ function modeWithExpiredMembers(cluster: WithLocalEtcd, plans: readonly NodePlan
   return modeByResponses(cluster, plans);
 }
 
+/** "Old" members have certificates of a CA that a rotation has removed, as after a machine was reverted to a disk snapshot. */
 const oldMembers = ({ nodes, etcd }: WithLocalEtcd) =>
   namesOf(nodes.filter(hasData)).filter((node) => etcd.old?.has(node));
 
@@ -139,7 +140,10 @@ function quorumNeedsExpiredMembers({ nodes, etcd }: WithLocalEtcd): boolean {
   return nodes.some(hasExpiredMember) && healthy.length < quorumOf(nodes.length);
 }
 
-/** Stuck members cannot return one at a time, because none of them accepts a connection from a restarted one. */
+/**
+ * A "stuck" member accepts no connection until it is restarted. If all members are stuck or dead, they cannot return one at a
+ * time. They may restart together if no node gets a new revision (`recorded`).
+ */
 function onlyRestartsStuckMembers({ nodes, etcd }: WithLocalEtcd, plans: readonly NodePlan[]): boolean {
   const areDeadOrStuck = nodes.every(({ node }) => etcd.dead.has(node) || etcd.stuck?.has(node));
   const keepsRevisions = plans.every(({ recorded }) => recorded);

@@ -39,7 +39,10 @@ export interface Situation {
 export const isFirstBootUnfinished = ({ nodes, etcd, readyApis }: Situation): boolean =>
   isFirstBootInProgress(nodes) && !etcd?.healthy.size && !readyApis.size;
 
-/** Whether only a first boot was started. Other initial members may already wait for those that were not started yet. */
+/**
+ * Whether no node has a confirmed revision, but one has begun to install its first. The initial etcd members that already run
+ * may be waiting for those that were not started yet.
+ */
 export const isFirstBootInProgress = (nodes: Situation['nodes']): boolean =>
   nodes.every(({ facts }) => facts.current === undefined) && nodes.some(({ facts }) => facts.transaction);
 

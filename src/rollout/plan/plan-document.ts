@@ -104,6 +104,7 @@ function compareNodes(saved: PlanDocument, current: PlanDocument): readonly stri
   const names = new Set(current.nodes.map(({ node }) => node));
   const lines = [...planned.keys()].filter((name) => !names.has(name)).map((name) => `${name}: is no longer updated`);
 
+  // for the message: what has caused a change of the desired files
   const source = current.clusterDigest === saved.clusterDigest ? 'the PKI, or this program' : 'the cluster file';
   for (const node of current.nodes) {
     const before = planned.get(node.node);

@@ -54,6 +54,7 @@ export function planNode(input: NodePlanInput): NodePlan {
   if (expired?.kubelet !== undefined) identityReasons.push('its client certificate has expired');
   if (isOfOtherCa) identityReasons.push('its client certificate comes from another CA now');
 
+  // the changes that can make the kubelet restart
   const effectiveChanges = changes.filter((change) => !isOnlyForRegistration(change, input));
   const recorded = isRecorded(fileSet, facts);
   // a kubelet that was turned off stays off only if nothing changes, because checking a new revision needs a running kubelet
@@ -113,6 +114,7 @@ function podChanges(
 
   const found = changes.flatMap((change): readonly (PodChange & { readonly path: string })[] => {
     const { path, effect } = change;
+    // `shutOut` is a data directory that etcd cannot read, because it has the wrong owner
     if (path === facts.shutOut?.path) return [{ path, pod: 'etcd', kind: 'restart', why: ['it gets its data'] }];
     if (effect.kind !== 'manifest' || !change.rewritten) return [];
 
@@ -132,7 +134,8 @@ function podChanges(
   }
 
   const paths = found.map(({ path }) => path);
-  // the delay of the running kube-apiserver counts: use the installed text of changing manifests, and the desired text of the others
+  // The shutdown delay of the kube-apiserver that runs now applies. So this uses the installed text of the manifests that
+  // change, and the desired text of the others, which is the same as the installed one.
   const delay = shutdownDelay([
     ...fileTexts(paths, contents),
     ...manifestsOf(fileSet).filter(({ path }) => !paths.includes(path)),
@@ -155,7 +158,10 @@ function mergeMovedManifests(found: readonly (PodChange & { readonly path: strin
   });
 }
 
-/** A kubelet uses `registerWithTaints` only when it creates its Node, which it does at startup (pkg/kubelet/kubelet_node_status.go). */
+/**
+ * Whether only `registerWithTaints` changes in the kubelet's configuration. That needs no restart, because a kubelet uses it
+ * only when it creates its Node (pkg/kubelet/kubelet_node_status.go).
+ */
 function isOnlyForRegistration({ path }: FileChange, { fileSet, contents }: NodePlanInput): boolean {
   if (path !== KUBELET_CONFIG) return false;
 

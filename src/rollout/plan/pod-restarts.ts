@@ -5,7 +5,7 @@ import type { NodePlan } from './types.ts';
 
 /** Pure checks for deciding whether a plan may be carried out on a node that currently cannot start pods. */
 
-/** Whether the plan only renews certificates, which never has to wait. */
+/** Whether the plan only renews certificates. Such a plan is carried out even if the node cannot start pods. */
 export const onlyRenews = ({ changes }: NodePlan): boolean => changes.length > 0 && changes.every(isRenewal);
 
 /** Whether the node only gets files of its current revision back, and no pod stops for that. */

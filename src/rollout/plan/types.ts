@@ -65,7 +65,7 @@ export interface Plan {
   readonly parts: readonly PlanPart[];
   /** What is not changed, although the cluster file differs. */
   readonly notes?: readonly string[];
-  /** Compared with the desired state. The plan changes none of their workers. */
+  /** The pools of workers, compared with their desired state. The plan only reports them, and changes none of their workers. */
   readonly pools?: readonly PoolStatus[];
   /** Previous endpoints whose names are kept in the certificates, and names that are removed; left out if there are none. */
   readonly endpoints?: EndpointReport | undefined;
@@ -120,6 +120,7 @@ export interface NodePlan {
   /** The current revision contains exactly the desired files. If not, a new revision is written even if no file changes. */
   readonly recorded: boolean;
   readonly changes: readonly FileChange[];
+  /** Changes that were made outside of bootstrap, so that the files differ from the current revision. */
   readonly drift: readonly Drift[];
   /** Unmanaged files in the manifests directory: the kubelet runs them. */
   readonly strays: readonly string[];
@@ -152,8 +153,9 @@ export interface NodePlan {
 export interface DuplicatePod {
   readonly path: string;
   readonly pod: string;
+  /** The path of bootstrap's manifest. */
   readonly ours: string;
-  /** The kubelet runs the pod of the file whose name sorts last (measured). */
+  /** The kubelet runs this file instead of bootstrap's manifest, because its name sorts last (measured). */
   readonly wins: boolean;
 }
 

@@ -23,8 +23,10 @@ import type { NodeChecks, StepExpectations } from '../step.ts';
 import type { WorkerContext } from './roll-out.ts';
 
 /**
- * The readiness checks of a worker after its update. They query the kubelet and the container runtime on the node,
- * because its static pods must also be checked without an API.
+ * The readiness checks of a worker after its update. They query the kubelet and the container runtime on the node, because its
+ * static pods must also be checked without an API. An "instance" of a static pod is one copy of it in the container runtime:
+ * while a manifest is replaced, the old and the new instance can exist side by side. `runtime.source` says how the pods were
+ * read: with crictl, from cgroups, or not at all (`none`), in which case only their log files are known.
  */
 
 export interface WorkerPodsInput {

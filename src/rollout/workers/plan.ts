@@ -39,10 +39,10 @@ export interface WorkerPlanOptions {
  * @throws BootstrapError if a reachable node cannot be read
  */
 export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerPlanOptions) {
-  const { skip, findBlockers } = options;
+  const { skip, findBlockers: findMoreBlockers } = options;
   const blockersOf = (worker: WorkerPlan): readonly string[] => {
     if (!nodeChanges(worker.plan)) return [];
-    return [...blockersOnNode(worker, options.now()), ...(findBlockers?.(worker.plan) ?? [])];
+    return [...blockersOnNode(worker, options.now()), ...(findMoreBlockers?.(worker.plan) ?? [])];
   };
 
   const { found, unreachable } = await readReachable(nodes, (node) =>
@@ -100,24 +100,24 @@ const KUBELET_SETTINGS: readonly string[] = [KUBELET_CONFIG, KUBELET_KUBECONFIG]
  * Changes that a running kubelet does not support.
  * @param alone the control-plane nodes are not checked, so the cluster's settings are unknown
  */
-function kubeletBlockers(now: Running, desired: Running, { changes }: NodePlan, alone: boolean): readonly string[] {
+function kubeletBlockers(current: Running, desired: Running, { changes }: NodePlan, alone: boolean): readonly string[] {
   const changesSettings = changes.some(
     ({ path, before, after, rewritten }) => KUBELET_SETTINGS.includes(path) && before && after && rewritten,
   );
   if (!changesSettings) return [];
 
   const blockers: string[] = [];
-  const rename = otherNode(now, desired);
+  const rename = otherNode(current, desired);
   if (rename) blockers.push(`this machine is the node ${rename.from}: correct its \`ssh\` settings, or keep the name`);
 
-  const runtime = otherRuntime(now, desired);
+  const runtime = otherRuntime(current, desired);
   if (runtime)
     blockers.push(
       `its pods run in ${runtime.from}: drain it, run \`systemctl stop kubelet\`, stop its containers, then apply`,
     );
 
   const changesDns = ['clusterDNS', 'clusterDomain'].some(
-    (field) => now.kubelet?.[field] !== undefined && !sameJson(now.kubelet[field], desired.kubelet?.[field]),
+    (field) => current.kubelet?.[field] !== undefined && !sameJson(current.kubelet[field], desired.kubelet?.[field]),
   );
   if (alone && changesDns)
     blockers.push('its DNS settings would change: leave --node out, so that the control-plane nodes are checked too');

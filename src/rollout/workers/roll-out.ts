@@ -29,8 +29,8 @@ import { createWorkerChecks } from './check-pods.ts';
 import { atOnce, type MaxUnavailable, planWorker, type WorkerPlan, type WorkerPlanOptions } from './plan.ts';
 
 /**
- * Updates the workers according to their plans (`plan.ts`). Each is locked, and then takes the step of any node
- * (`../step.ts`).
+ * Updates the workers according to their plans (`plan.ts`). Each worker is locked, and then updated by the same step as a
+ * control-plane node (`../step.ts`), with the checks of `check-pods.ts`.
  */
 
 /** What all steps on workers of one run share. */

@@ -22,7 +22,10 @@ interface Context {
 
 type ObjectRule = (object: Tree, context: Context) => readonly Diagnostic[];
 
-/** An error at a field of the object, such as `securityContext.procMount`, or with '' at the object itself. */
+/**
+ * An error at a field of the object, such as `securityContext.procMount`, or with '' at the object itself. There is no error if
+ * `problem` is false or empty, so the rules pass `condition && message`.
+ */
 function report(object: Tree, path: string, problem: ValueProblem): readonly Diagnostic[] {
   return problem ? [errorFrom(path ? locateKey(object, ...path.split('.')) : object, problem)] : [];
 }
@@ -47,9 +50,9 @@ const podSpec: ObjectRule = (spec, { minor }) => {
   const unsupported = ['ephemeralContainers', 'schedulingGates'].filter((field) => isSetIn(spec, field));
   const ofHost = ['hostPID', 'hostIPC', ...(ignoresGates(minor) ? ['hostNetwork'] : [])];
   const needHostUsers = isFalseIn(spec, 'hostUsers') ? ofHost.filter((field) => isTrueIn(spec, field)) : [];
-  const sharesTwice = isTrueIn(spec, 'shareProcessNamespace') && isTrueIn(spec, 'hostPID');
+  const sharesBothPidNamespaces = isTrueIn(spec, 'shareProcessNamespace') && isTrueIn(spec, 'hostPID');
   const setsHostname = ['hostNetwork', 'setHostnameAsFQDN'].find((field) => isTrueIn(spec, field));
-  const overridesTwice = has(spec, 'hostnameOverride') && setsHostname;
+  const hasHostnameConflict = has(spec, 'hostnameOverride') && setsHostname;
   const servers = listIn(spec, 'dnsConfig', 'nameservers').length;
   const lacksServer = textIn(spec, 'dnsPolicy') === 'None' && !servers;
   const constraints = listIn(spec, 'topologySpreadConstraints');
@@ -63,8 +66,8 @@ const podSpec: ObjectRule = (spec, { minor }) => {
     ...report(spec, 'containers', hasOnlyInit && 'a pod needs a container'),
     ...unsupported.flatMap((field) => report(spec, field, withHint('cannot be set in a static pod', 'remove it'))),
     ...needHostUsers.flatMap((field) => report(spec, field, 'cannot be true with hostUsers: false')),
-    ...report(spec, 'shareProcessNamespace', sharesTwice && withHint('cannot be true with hostPID', 'remove it')),
-    ...report(spec, 'hostnameOverride', overridesTwice && `cannot be set together with ${setsHostname}`),
+    ...report(spec, 'shareProcessNamespace', sharesBothPidNamespaces && withHint('cannot be true with hostPID', 'remove it')),
+    ...report(spec, 'hostnameOverride', hasHostnameConflict && `cannot be set together with ${setsHostname}`),
     ...report(spec, 'dnsPolicy', lacksServer && 'None needs an address in dnsConfig.nameservers'),
     ...report(spec, 'dnsConfig.nameservers', servers > 3 && 'must not have more than 3 addresses'),
     ...repeated.flatMap((each) => report(each, 'topologyKey', 'is listed twice with the same whenUnsatisfiable')),
@@ -91,10 +94,10 @@ function podNetwork(spec: Tree): readonly Diagnostic[] {
 /** validateContainers, validatePodHostNetworkDeps */
 function mainContainer(container: Tree, spec: Tree, minor: number): readonly Diagnostic[] {
   const hostPorts = isTrueIn(spec, 'hostNetwork') ? listIn(container, 'ports') : [];
-  const remapped = hostPorts.filter((port) => numberIn(port, 'hostPort'));
+  const withHostPort = hostPorts.filter((port) => numberIn(port, 'hostPort'));
   return [
     ...report(container, 'restartPolicy', has(container, 'restartPolicy') && ignoresGates(minor) && NEEDS_GATES),
-    ...remapped
+    ...withHostPort
       .filter((port) => numberIn(port, 'hostPort') !== numberIn(port, 'containerPort'))
       .flatMap((port) => report(port, 'hostPort', withHint('must equal containerPort with hostNetwork', 'remove it'))),
   ];
@@ -119,7 +122,7 @@ function initContainer(container: Tree, minor: number): readonly Diagnostic[] {
 /** validateContainerCommon, validateLivenessProbe, validateReadinessProbe, validateStartupProbe, validateMountPropagation */
 const container: ObjectRule = (tree, { pod, minor }) => {
   const resources = at(tree, ['resources']);
-  const counted = ['livenessProbe', 'startupProbe'].filter(
+  const withHighThreshold = ['livenessProbe', 'startupProbe'].filter(
     (probe) => Number(numberIn(tree, probe, 'successThreshold')) > 1,
   );
   const hasGracePeriod = has(tree, 'readinessProbe', 'terminationGracePeriodSeconds');
@@ -132,7 +135,7 @@ const container: ObjectRule = (tree, { pod, minor }) => {
   return [
     ...(resources ? checkResources(resources, minor) : []),
     ...cgroups(tree, pod),
-    ...counted.flatMap((probe) =>
+    ...withHighThreshold.flatMap((probe) =>
       report(tree, `${probe}.successThreshold`, withHint('must be 1 in this probe', 'remove it')),
     ),
     ...report(tree, 'readinessProbe.terminationGracePeriodSeconds', hasGracePeriod && 'cannot be set in this probe'),
@@ -146,8 +149,8 @@ const container: ObjectRule = (tree, { pod, minor }) => {
 /** validateHostUsers, validateHostCgroupNamespaceCgroupMountMode, ValidateSecurityContext */
 function cgroups(container: Tree, pod: Tree): readonly Diagnostic[] {
   const sharesNamespace = isTrueIn(container, 'hostCgroupNamespace');
-  const hasOwnUsers = isFalseIn(pod, 'spec', 'hostUsers');
-  if (sharesNamespace && hasOwnUsers)
+  const hasUserNamespace = isFalseIn(pod, 'spec', 'hostUsers');
+  if (sharesNamespace && hasUserNamespace)
     return report(container, 'hostCgroupNamespace', 'cannot be true with hostUsers: false');
 
   const path = 'securityContext.cgroupOptions.mountMode';
@@ -156,7 +159,7 @@ function cgroups(container: Tree, pod: Tree): readonly Diagnostic[] {
   if (mode === 'ReadOnly') return report(container, path, isPrivileged && 'cannot be ReadOnly with privileged');
   if (mode !== 'ReadWrite') return [];
 
-  if (hasOwnUsers && isTrueIn(pod, 'spec', 'hostNetwork'))
+  if (hasUserNamespace && isTrueIn(pod, 'spec', 'hostNetwork'))
     return report(container, path, 'cannot be ReadWrite with hostNetwork and hostUsers: false');
   return report(container, path, sharesNamespace && !isPrivileged && 'with hostCgroupNamespace, this needs privileged');
 }
@@ -176,6 +179,7 @@ const DEFAULT_GRACE_SECONDS = 30;
 const sleep: ObjectRule = (action, { pod, minor }) => {
   const seconds = numberIn(action, 'seconds') ?? 0;
   const given = numberIn(pod, 'spec', 'terminationGracePeriodSeconds') ?? DEFAULT_GRACE_SECONDS;
+  // Kubernetes replaces a negative grace period by one second
   const grace = given < 0 ? 1 : given;
   if (seconds === 0)
     return report(action, 'seconds', ignoresGates(minor) && 'must be 1 or more before Kubernetes 1.35');
@@ -203,6 +207,7 @@ function fieldReference(source: Tree, fields: readonly string[]): readonly Diagn
 /** validateEnvVarValueFrom, validateFileKeyRefVolumes */
 const variableSource: ObjectRule = (source, { pod }) => {
   const name = textIn(source, 'fileKeyRef', 'volumeName');
+  // a volume that has only a name is an emptyDir too
   const isEmptyDir = (volume: Tree) => has(volume, 'emptyDir') || keysIn(volume).length === 1;
   const lacksVolume = name && !volumesOf(pod).some((each) => textIn(each, 'name') === name && isEmptyDir(each));
   return [

@@ -62,6 +62,7 @@ function podAmountProblem(spec: Tree, list: string, name: string, value: Tree): 
     return isQuantity(own) ? thousandthsOf(own) : 0;
   });
 
+  // the pod's request must cover all containers together, and its limit the largest container
   const needed = list === 'requests' ? ofContainers.reduce((sum, each) => sum + each, 0) : Math.max(...ofContainers);
   return (
     needed > 0 &&
@@ -73,6 +74,7 @@ function podAmountProblem(spec: Tree, list: string, name: string, value: Tree): 
 /** A limit without a request, which 1.38 added: `swap`, or `pids` for an entire pod (IsLimitOnlyResource, validatePIDResourceValue). */
 function checkLimitOnly(resources: Tree, list: string, name: string, value: Tree): Diagnostic | undefined {
   const amount = String(toJson(value)).trim();
+  // the bounds are in thousandths too
   const isOutOfRange = name === 'pids' && (thousandthsOf(amount) < 128_000 || thousandthsOf(amount) > 16_384_000);
   const problem =
     (list === 'requests' && withHint('can only be a limit', 'move it to limits')) ||

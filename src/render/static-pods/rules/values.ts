@@ -17,7 +17,7 @@ export const ignoresGates = (minor: number): boolean => minor < 35;
 
 export const NEEDS_GATES = 'a static pod can have this only since Kubernetes 1.35';
 
-/** Returns the words that follow the value in a message. */
+/** Returns false for a valid value; otherwise the words that follow the value in the error message. */
 type ValueRule = (value: string | number, minor: number) => ValueProblem;
 
 const text =
@@ -84,6 +84,7 @@ const variableName: ValueRule = (value, minor) => {
 const searchDomain: ValueRule = (value, minor) => {
   const domain = String(value).replace(/\.$/, '');
   if (ignoresGates(minor)) return dnsName(domain, minor);
+  // since 1.35, "." and names with underscores are valid too
   return value !== '.' && dnsName(domain.replace(/(?<=^|\.)_(?=[a-z\d])/g, '').replaceAll('_', '-'), minor);
 };
 
