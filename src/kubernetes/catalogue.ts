@@ -62,6 +62,7 @@ export async function loadCatalogue(minor: number): Promise<Catalogue> {
 /** Flag tables are created on first use. Catalogues from `withEtcd` share them. */
 function makeCatalogue(data: Data, minor: number, etcdMinor: EtcdMinor, tableCache: Map<string, FlagTable>): Catalogue {
   const { kubernetes, etcd } = data.histories;
+  // `takes` has more specific types for flags, and `instead` the replacements of deprecated flags; see `flagTable`.
   const takes: FlagNotes = data.takes;
   const instead: FlagNotes = data.instead;
 
@@ -101,6 +102,7 @@ function makeCatalogue(data: Data, minor: number, etcdMinor: EtcdMinor, tableCac
 
       // the kubelet's gates are checked together with those in its configuration
       const hasOwnGates = name === 'feature-gates' && component !== 'kubelet';
+      // False if the emulated version is older than our data, and was raised to `OLDEST_MINOR` above.
       const hasDataForEmulated = emulatedMinor === emulated;
       if (hasOwnGates && hasDataForEmulated) {
         const gateData = component === 'etcd' ? etcd : kubernetes;

@@ -4,6 +4,8 @@ import { oneOf, quote } from '../util/text.ts';
 import { checkKubeletFields, type FieldDiagnostic, fieldTree } from './kubelet/kubelet-config.ts';
 import { isAddress } from './values/addresses.ts';
 
+/** Validates a KubeProxyConfiguration. */
+
 /** Field paths by type, with the type names of `data/1.36.json` (k8s.io/kube-proxy/config/v1alpha1/types.go and component-base of 1.36). */
 const FIELDS: Readonly<Record<string, string>> = {
   object: `clientConnection logging logging.options logging.options.json logging.options.text iptables ipvs nftables conntrack
@@ -89,7 +91,10 @@ function isSubnet(text: string): boolean {
   return isAddress(address) && Number(bits) <= (address.includes(':') ? 128 : 32);
 }
 
-/** Pointers in Go: for these, zero or false is a setting; for all others it means the same as no value. */
+/**
+ * The fields for which zero or false counts as a setting, because they are pointers in Go. For all other fields, it means the
+ * same as no value.
+ */
 export const KUBE_PROXY_ZERO_COUNTS: ReadonlySet<string> = new Set(
   `iptables.masqueradeBit iptables.localhostNodePorts nftables.masqueradeBit conntrack.maxPerCore conntrack.min
   conntrack.tcpEstablishedTimeout conntrack.tcpCloseWaitTimeout oomScoreAdj`.split(/\s+/),

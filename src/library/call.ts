@@ -23,7 +23,7 @@ import { forgetSecrets, hideSecrets, withoutSecrets } from '../util/known-secret
 import { describeUrgent } from '../workflows/certs/undelivered.ts';
 import type { WithWarnings } from './api.ts';
 
-/** What surrounds each function of the library, as src/cli does for a command. */
+/** Runs the functions of the library: opens the workspace, collects warnings, and removes secrets from errors. */
 
 /** Secrets and decrypted files are known to the whole process, so calls run one at a time, as separate commands would. */
 let lastCall: Promise<unknown> = Promise.resolve();
@@ -36,7 +36,7 @@ type Work<T> = (caller: Caller, workspace: Workspace) => Promise<T>;
  */
 export function call<T extends object>(options: WorkspaceOptions, work: Work<T>): Promise<T & WithWarnings> {
   const result = lastCall.then(() => callAlone(options, work));
-  // it must not keep the result, which can contain keys
+  // The queue must not keep the result, which can contain keys.
   lastCall = Promise.allSettled([result]).then(() => {});
   return result;
 }
@@ -44,6 +44,7 @@ export function call<T extends object>(options: WorkspaceOptions, work: Work<T>)
 async function callAlone<T extends object>(options: WorkspaceOptions, work: Work<T>): Promise<T & WithWarnings> {
   const warnings: Diagnostic[] = [];
   const caller = silentCaller(warnings);
+  // The paths that the call has changed in nodes/; undefined if it has not written nodes/ at all.
   let changed: readonly string[] | undefined;
   const onNodesWritten = (_: Workspace, paths: readonly string[]) => {
     changed = [...(changed ?? []), ...paths];

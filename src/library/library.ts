@@ -60,6 +60,7 @@ export const renderNodeFiles: typeof Api.renderNodeFiles = async (cluster) =>
   call(locationOf(cluster), async (caller, workspace) => {
     const access = directoryAccess(caller, workspace, 'bootstrap render', {});
     const result = await renderDirectory(workspace, { dryRun: false, returnsFiles: true }, access);
+    // The cluster file has errors, so only the certificates that were due have been renewed.
     if (result.kind === 'only renewed') throw result.rejection;
     caller.report([...result.warnings, ...result.needsApply]);
 

@@ -4,7 +4,10 @@ import { BootstrapError } from '../util/errors.ts';
 import { didYouMean } from '../util/text.ts';
 import type * as Api from './api.ts';
 
-/** Scripts in JavaScript have no compiler, and a mistyped `dryRun` must not make a real change. */
+/**
+ * Validates the options of the library's functions at run time. Scripts in JavaScript have no compiler, and a mistyped `dryRun`
+ * must not make a real change.
+ */
 
 /** A type, or the allowed values. */
 type Kind = keyof typeof KINDS | readonly string[];
@@ -17,7 +20,7 @@ const KINDS = {
   flag: { text: 'true or false', accepts: (value: unknown) => typeof value === 'boolean' },
   text: { text: 'a string that is not empty', accepts: isText },
   list: { text: 'an array of strings', accepts: (value: unknown) => Array.isArray(value) && value.every(isText) },
-  // the commands take an empty selection for all nodes or certificates
+  // must not be empty: the workflows would take an empty list to mean all nodes or certificates
   selection: {
     text: 'an array with at least one name',
     accepts: (value: unknown) => Array.isArray(value) && value.length > 0 && value.every(isText),

@@ -55,7 +55,10 @@ const stateOf = (journal: Journal, unverified: readonly string[]) => ({
   unverified,
 });
 
-/** @param clusterFlags for the commands of the steps */
+/**
+ * Answers the prompts of a rotation from the option `yes`, and turns its results into the return value of `enterNextPhase`.
+ * @param clusterFlags for the commands of the steps
+ */
 function dialogOf(caller: Caller, clusterFlags: string, { yes }: Api.PhaseOptions): PhaseDialog<Outcome> {
   return {
     listsFiles: false,

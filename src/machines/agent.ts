@@ -13,14 +13,17 @@ import type { Guarded } from './permit.ts';
 import type { RollbackGuards, RollbackResult } from './rollback-guards.ts';
 import type { ContainerEnd, NodeImages, PullResult, RuntimePods } from './runtime-pods.ts';
 
-/** Operations on a node. Each one runs `templates/node/node.sh` there. Throws BootstrapError. */
+/**
+ * Operations on a node. Each one runs `templates/node/node.sh` there, and throws BootstrapError. The methods of `Disruptions`
+ * need a `Permit` (`permit.ts`). Names such as `do_damage` are functions in templates/node/parts.
+ */
 export interface NodeAgent extends Guarded<Disruptions> {
   readonly node: string;
   facts(request: FactsRequest): Promise<NodeFacts>;
   /** The contents of existing files. Only the import of a PKI reads sensitive files. */
   read(paths: readonly string[]): Promise<ReadonlyMap<string, Buffer>>;
   /**
-   * Acquires the lock of the node for this process. Every later call of this agent renews it.
+   * Acquires the lock of the node for this process. `keepLock` and each later operation that needs the lock renew it.
    * @param who e.g. `bootstrap apply by ann@desk (process 4711)`
    * @throws BootstrapError `locked` with the owner of the lock, its host and start time
    */
@@ -136,9 +139,15 @@ export interface NodeAgent extends Guarded<Disruptions> {
    * @param pending if the copy is not in the bucket yet: the node keeps it, and uploads it later
    */
   noteDirectory(copy: DirectoryCopy, pending?: PendingUpload): Promise<void>;
-  /** Records the instance of the cluster, which becomes part of the names of its snapshots. */
+  /**
+   * Records the instance of the cluster, which becomes part of the names of its snapshots. An instance is a name that tells
+   * apart clusters that were created from the same cluster directory (workflows/backup/instances.ts).
+   */
   setInstance(instance: string): Promise<void>;
-  /** Starts the service for an opened snapshot; see templates/node/parts/open.sh. */
+  /**
+   * Starts the service for an "opened" snapshot, which a temporary API server serves for reading; see
+   * templates/node/parts/open.sh.
+   */
   open(id: string, args: readonly string[], files: readonly TarFile[]): Promise<void>;
   /** Starts the processes of an opened snapshot, keeps it open for another minute, or deletes it. */
   opened(what: 'start' | 'keep' | 'close', id: string, ...args: readonly string[]): Promise<void>;
@@ -235,6 +244,7 @@ interface Disruptions {
   endRestore(): Promise<void>;
 }
 
+/** An agent whose disruptive methods can be called without a permit. */
 export type CompleteAgent = Omit<NodeAgent, keyof Disruptions> & Disruptions;
 
 export interface FactsRequest {

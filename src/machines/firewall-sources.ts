@@ -20,7 +20,7 @@ export interface FirewallReport {
   /** All rich rules of the zone, or all commands of ufw. A partial rule is only in the running firewall, or only in its configuration. */
   readonly rules: readonly { readonly text: string; readonly isPartial: boolean }[];
   readonly networks: readonly string[];
-  /** The sources in the file `SOURCES_RECORD`. */
+  /** The sources that bootstrap has recorded on the node, in the file `SOURCES_RECORD`. */
   readonly record: readonly string[];
   /** It has a record, but runs no firewall at all. */
   readonly isStopped: boolean;
@@ -48,7 +48,8 @@ export function openFirewallSources(
       const firewall = lines.get('firewall')?.[0]?.[0] as FirewallName | undefined;
       const wordsOf = (keyword: string) => (lines.get(keyword) ?? []).flat().join(' ').split(' ').filter(Boolean);
 
-      // ufw prints its comments in quotes
+      // ufw prints its comments in quotes. firewalld reports a complete rule twice: in the running firewall and in its
+      // configuration.
       const byText = Map.groupBy(lines.get('rule') ?? [], ([, text = '']) => text.replaceAll("'", ''));
       const rules = [...byText].map(([text, { length }]) => ({
         text,

@@ -47,6 +47,7 @@ export async function awaitLogins(nodes: readonly Machine[], options: LoginOptio
     );
     const failed = attempts.filter(({ reason }) => reason !== undefined);
     const isOver = !failed.length || performance.now() >= end;
+    // After an interruption, the loop continues, so that its next round throws.
     if (isOver && !signal.aborted) return;
 
     remaining = failed.map(({ node }) => node);

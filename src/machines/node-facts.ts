@@ -1,6 +1,9 @@
 /**
  * The "facts" of a node: its revisions, files, lock, kubelet and backups. This file has their types, and parses the output of `node.sh
  * facts`.
+ *
+ * To "extend" a certificate means that the node renews it itself, with a timer (spec.pki.extendOnNodes). "The bucket" is the S3
+ * bucket to which snapshots and copies of the cluster directory are uploaded.
  */
 
 import type { CpuLayout } from '../kubernetes/kubelet/reserved-cpus.ts';
@@ -59,7 +62,10 @@ export interface NodeFacts {
   readonly directory?: DirectoryCopy;
   /** A copy that the node still has to upload, and why that has failed. */
   readonly pendingDirectory?: DirectoryCopy & { readonly problem: string };
-  /** See `Instance`; left out for clusters from before instances were recorded. */
+  /**
+   * The name that tells this cluster apart from others that were created from the same directory (`Instance` in
+   * workflows/backup/instances.ts). Left out for clusters from before such names were recorded.
+   */
   readonly instance?: string;
   /** An etcd restore in progress on the node. */
   readonly restore: RestoreFacts | undefined;
@@ -224,6 +230,8 @@ export function parseFacts(output: string): NodeFacts {
 
   const index = readIndex(records('index').map((fields) => fields.join('\t')));
   const owners = new Map(index.map(({ path, owner }) => [path, owner]));
+  // An `extended` record has the hashes of a certificate before and after the node has extended it. Such a file gets the hash
+  // from its revision, so that it does not count as changed.
   const extended = index.filter(({ path, sha256 }) =>
     records('extended').some(([earlier, later]) => earlier === sha256 && later === hashes.get(path)),
   );
@@ -233,6 +241,7 @@ export function parseFacts(output: string): NodeFacts {
   const [current] = firstRecord('current') ?? [];
   const [instance] = firstRecord('instance') ?? [];
   const [wanted = '', owner = '', path = ''] = firstRecord('shut-out') ?? [];
+  // A failed repair is forgotten after a reboot or a new revision.
   const failedRepairs = records('repair')
     .filter(([boot, revision]) => boot === bootId && revision === (current ?? '0'))
     .map(([, , action = '', problem = '', at = '']) => ({ action, problem, at }));
@@ -298,7 +307,7 @@ function readExtension(fields: Fields | undefined): Pick<NodeFacts, 'extension'>
 
 const readUpload = ([taken, problem = '']: Fields) => ({ taken: timeOf(taken), problem });
 
-/** How the reasons of interruptions begin. The records of earlier releases have no code. */
+/** Earlier releases of bootstrap stored no code for a rollback. It is then derived from the first words of the reason. */
 const CODES_OF_REASONS = [
   ['it was not confirmed', 'not-confirmed'],
   ['the node stopped', 'node-stopped'],
@@ -412,6 +421,7 @@ export const begunRestore = ({ restore }: Pick<NodeFacts, 'restore'>): RestoreFa
 export const hasRestored = ({ restore }: Pick<NodeFacts, 'restore'>): boolean =>
   restore?.state === 'placed' || restore?.state === 'mixed';
 
+/** The numbers of all stored revisions except the current one. */
 export const formerRevisions = ({ revisions, current }: Pick<NodeFacts, 'revisions' | 'current'>): readonly number[] =>
   revisions.map(({ number }) => number).filter((number) => number !== current);
 

@@ -138,6 +138,7 @@ export function scriptError(
       hint: 'run the same command again to resume',
     });
 
+  // The scripts exit with 75 for a held lock, 76 for a rejected change, and 64 for wrong arguments. 70 means a truncated script.
   const codeByExitStatus: Readonly<Record<number, ErrorCode>> = {
     75: 'locked',
     76: 'refused',

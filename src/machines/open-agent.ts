@@ -38,8 +38,8 @@ interface AgentOptions {
 }
 
 /**
- * The node's side of the rollout over a transport: each call runs `templates/node/node.sh` there. Calls that change something renew the
- * lock, read-only calls do not.
+ * Creates the agent of a node. Each call runs `templates/node/node.sh` there, over the transport. Only the verbs that get the
+ * `token` of the lock need the lock, and renew it.
  */
 export function openAgent(transport: Transport, options: AgentOptions): CompleteAgent {
   const { packageDir, holder = thisHolder(), signal } = options;
@@ -249,6 +249,7 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       await call('upload', [name, filter], await packFiles(files));
     },
 
+    // The verb prints something only if the object already exists.
     uploadOnce: async (name, files) => !(await call('upload-once', [name], await packFiles(files))).length,
 
     async noteDirectory({ time, generation, missing }, pending) {

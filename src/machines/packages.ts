@@ -103,6 +103,7 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
 
     async install(program, args) {
       const records = await call('install', [program, ...(args ?? [])]);
+      // `args` is only set for a first installation; see `PackageChanges.install`.
       const holdError = records.get('unheld')?.flat().join('\n');
       if (holdError && args) throw new BootstrapError('failed', holdError, { node: transport.node });
       return holdError;
@@ -177,6 +178,7 @@ async function copyFiles(
   files: readonly BundledFile[],
   onSent: (bytes: number) => void,
 ): Promise<void> {
+  // The node reports how many bytes of each file it has from an earlier, interrupted copy.
   const records = await call('copied', [], Buffer.from(files.map(({ path }) => `${path}\n`).join('')));
   const bytesOnNode = new Map(records.get('copied')?.map(([path = '', size]) => [path, Number(size)]));
 

@@ -1,3 +1,8 @@
+/**
+ * Lets the compiler enforce that only code with a `Permit` stops or restarts something on a node. At run time, the operations are
+ * ordinary methods of the object; only its type hides them.
+ */
+
 // These symbols exist only for the compiler. They are not exported, so other modules need a cast to create a permit or to bypass it.
 declare const OPERATIONS: unique symbol;
 declare const ISSUED: unique symbol;

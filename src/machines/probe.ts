@@ -11,7 +11,10 @@ export interface ProbeTarget {
   readonly port: number;
   /** Sent once connected; without it, the probe succeeds if packets arrive there. */
   readonly request?: Buffer;
-  /** Sends a large HTTP request instead, and reads the response. The only error that means anything is `ONLY_SMALL`. */
+  /**
+   * Tests whether large packets arrive, with a large HTTP request instead of `request`. Only the error `ONLY_SMALL` shows that
+   * they do not; ignore other errors.
+   */
   readonly isLarge?: boolean;
 }
 

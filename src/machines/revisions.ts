@@ -38,6 +38,7 @@ function fileOf(entry: IndexEntry, content: Buffer | undefined): NodeFile {
   // the kubelet's configuration contains a secret only if it sets staticPodURLHeader
   const isPlainConfig = path === KUBELET_CONFIG && !content?.includes('staticPodURLHeader');
   if (content && (mayLeaveNode(entry) || isPlainConfig)) return { ...common, content, sensitive: false };
+  // A sensitive file is represented by its SHA-256. Its content is empty if it was not read.
   return { ...common, content: content ?? Buffer.alloc(0), sha256, sensitive: true };
 }
 

@@ -14,7 +14,7 @@ export interface RollbackGuards {
   /** The prefixes of values that are encrypted with the new keys. If `etcdDataDir` contains one, the API server has served. */
   readonly prefixes?: readonly string[];
   readonly etcdDataDir?: string;
-  /** Only `prefixes` count, if the node can stop the API server and search `etcdDataDir`. */
+  /** Decide only by `prefixes` whether the API server has served, provided that the node can stop it and search `etcdDataDir`. */
   readonly etcdDecides?: boolean;
   /** The revision changes only certificates, so its commit keeps the record of the last rollback. */
   readonly isRenewal?: boolean;

@@ -73,6 +73,7 @@ export function openLink(words: (line: string) => readonly string[], sudo: boole
         const [wakeNext] = waiting;
         wakeNext?.();
 
+        // If a reused shell was already dead, the command has not begun, so it is safe to try it again with another shell.
         const hasDiedWhileIdle = idleShell !== undefined && !result.began;
         if (!hasDiedWhileIdle || ending.aborted) return result;
       }
@@ -193,9 +194,9 @@ export interface RemoteMachine {
 }
 
 /**
- * Detects how to run commands as root. With a prefix instead of the real root directory (tests), root is not needed.
- * It prints four lines: the mark ($1), the method (`root`, `sudo` or `no`), the user, and the output of sudo, in English (LC_ALL=C).
- * Arguments after the mark are a command, which then runs as root.
+ * A shell script that detects how to run commands as root. Tests set BOOTSTRAP_NODE_ROOT to a directory, and then need no root.
+ * It prints four lines: the mark ($1), the method (`root`, `sudo` or `no`), the user, and the output of sudo, in English
+ * (LC_ALL=C). Arguments after the mark are a command, which then runs as root.
  */
 export const ROOT_CHECK = [
   'if [ "$(id -u)" = 0 ] || [ -n "${BOOTSTRAP_NODE_ROOT-}" ]; then w=root t=',

@@ -168,7 +168,10 @@ export function runtimeWords(line: string): string {
   return oneLine(text);
 }
 
-/** The header lines are bare words, which JSON lines never are. */
+/**
+ * Parses the line `pods` with the JSON of the sandboxes, and then the line `containers` with that of the containers. Lines of
+ * JSON are never such bare words.
+ */
 function parseCrictl(lines: readonly string[]): readonly RuntimePod[] {
   const podsHeader = lines.indexOf('pods');
   const containersHeader = lines.indexOf('containers');

@@ -102,6 +102,7 @@ export function attachShell(child: Program, key: string): Shell {
     const unfinished = new Set([stdout, stderr]);
     let began = false;
 
+    // When the first mark arrives, an empty line lets the shell start the command (see `LOOP`). The input follows it.
     const acknowledgeStart = (stream: Readable, tail: string) => {
       if (began || stream !== stdout || !tail.includes(`${mark}\n`)) return;
       began = true;
@@ -114,6 +115,7 @@ export function attachShell(child: Program, key: string): Shell {
       if (wasUnfinished && !unfinished.size) stopWaiting();
     };
 
+    // Collects the output of one stream until its end mark, and watches it for the other marks.
     const collect = (stream: Readable) => {
       const chunks: Buffer[] = [];
       let bytes = 0;

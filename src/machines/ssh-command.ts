@@ -61,7 +61,8 @@ export function masterSshCommand(ssh: SshSettings, paths: SshPaths, line: string
 const NOT_SHARED = ['ControlPath=none'];
 
 /**
- * @param words also apply to the jump host.
+ * The command line for a new connection that runs `line` on the node.
+ * @param words arguments that also apply to the jump host
  * @param sharing options for the connection to the node only
  */
 function connectCommand(ssh: SshSettings, words: readonly string[], sharing: readonly string[], line: string) {
@@ -86,7 +87,10 @@ function jumpOptions(
   return [`ProxyCommand=${words.map(escaped).join(' ')} -W '[%h]:%p' -- ${escaped(jumpHost.host)}`];
 }
 
-/** Uses an existing connection, or fails. Options in the user's ssh_config have no effect. */
+/**
+ * Uses an existing connection, or fails. Without that connection, ssh would open a new one; the ProxyCommand prevents that, and
+ * prints `NO_CONNECTION`. Options in the user's ssh_config have no effect.
+ */
 function sharedCommand(paths: SshPaths, ...words: readonly string[]): readonly string[] {
   const options = ['LogLevel=ERROR', 'BatchMode=yes', `ProxyCommand=sh -c 'echo ${NO_CONNECTION} >&2'`];
   return ['ssh', '-F', '/dev/null', '-T', '-S', paths.control, ...asOptions(...options), ...words];

@@ -140,6 +140,7 @@ export class SshTransport implements Transport {
       await this.#connected(AbortSignal.timeout(Math.max(0, remainingMs()))).catch((error: unknown) => {
         if (error instanceof BootstrapError) lastError = error;
       });
+      // The node counts as lost only if reconnecting has failed, and the time is over.
       if (this.#connection || signal.aborted || remainingMs() > 0) continue;
 
       const reason = lastError ? `: ${lastError.messageWithoutPlace}` : '';
@@ -184,6 +185,7 @@ export class SshTransport implements Transport {
   #forget(connection: SshConnection): void {
     if (this.#connection === connection) {
       this.#connection = undefined;
+      // After a keepalive timeout, the node has already been silent for that long. `monitor` counts this time too.
       const silentMs = connection.hasTimedOut() ? scaled(KEEPALIVE_SECONDS) * 1000 : 0;
       this.#lastAliveAt = performance.now() - silentMs;
     }
@@ -377,8 +379,8 @@ class SshConnection {
 }
 
 /**
- * Precedes the rest of the configuration, so that it takes precedence, also in the ssh process of a ProxyJump: unknown host keys are
- * rejected, and none is written to a file that the configuration sets as known hosts.
+ * Options that are written before the user's ssh configuration, so that they take precedence, also in the ssh process of a
+ * ProxyJump. Unknown host keys are rejected, and ssh writes no key to a file that the configuration names as known hosts.
  */
 const ENFORCED_OPTIONS = ['StrictHostKeyChecking yes', 'UpdateHostKeys no', 'CheckHostIP no'];
 

@@ -40,9 +40,12 @@ export interface NodeFile {
   readonly secrets?: number | undefined;
   /** A generated file that has a secret flag, variable or URL. */
   readonly hasSecretSetting?: true;
-  /** It comes from `files` or `staticPods`. Only set for a file with secrets. */
+  /** It comes from the user's `spec.files` or `spec.staticPods`. Only set for a file with secrets. */
   readonly isOfUser?: true;
-  /** It has no `mode` and gets 0600 for its secrets, but stays 0644 where it is already installed so. */
+  /**
+   * The user has set no `mode`, so the file gets 0600 because of its secrets. If it is already installed with 0644, it keeps
+   * that mode (`keepOpen` in secret-files.ts).
+   */
   readonly hasAutomaticMode?: true;
   readonly effect: FileEffect;
 }

@@ -6,7 +6,10 @@ import { makeNodeFiles, type NodeFile, type NodeFiles } from './node-files.ts';
  * the values that the cluster file had before, and must not show them.
  */
 
-/** {@link NodeFile.secrets} of a file that is secret as a whole. */
+/**
+ * The value of {@link NodeFile.secrets} for a file that is secret as a whole. No count reaches it, so `hasUnknownSecrets` is
+ * true.
+ */
 export const WHOLE_FILE = 1_000_000;
 
 /**
@@ -16,7 +19,10 @@ export const WHOLE_FILE = 1_000_000;
 export const hasUnknownSecrets = (content: Buffer | undefined, secrets: number | undefined): boolean =>
   secrets !== undefined && countSecrets(content ?? '') < secrets;
 
-/** Whether `nodes/` lacks this file if the keys are encrypted. The manifests of the control plane stay, because later runs compare with them. */
+/**
+ * Whether this file is left out of `nodes/` if the cluster's keys are encrypted. The manifests of the control plane are kept
+ * even if they have secrets, because later runs compare with them.
+ */
 export const isOmitted = ({ sensitive, isOfUser }: NodeFile): boolean => sensitive || isOfUser === true;
 
 export const hasUserSecrets = ({ secrets, isOfUser, hasSecretSetting }: NodeFile): boolean =>
@@ -29,7 +35,11 @@ export const PRIVATE_MODE = 0o600;
 export const openFilesIn = (files: readonly Pick<NodeFile, 'path' | 'mode'>[]): ReadonlySet<string> =>
   new Set(files.filter(({ mode }) => mode === OPEN_MODE).map(({ path }) => path));
 
-/** Keeps the files at these paths readable by all users, unless the user has set their mode: a program may depend on it. */
+/**
+ * Keeps the mode 0644 for files that are already installed with it, although their secrets would give them 0600: a program may
+ * depend on reading them. A mode that the user has set is not changed.
+ * @param paths the files that are installed with 0644
+ */
 export function keepOpen(fileSet: NodeFiles, paths: ReadonlySet<string> | undefined): NodeFiles {
   const isKept = ({ path, hasAutomaticMode }: NodeFile) => hasAutomaticMode && paths?.has(path);
   if (!fileSet.files.some(isKept)) return fileSet;

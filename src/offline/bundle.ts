@@ -150,6 +150,7 @@ function readHeaders(file: string, fd: number): readonly BundledFile[] {
   const entries: BundledFile[] = [];
   for (let position = 0; ;) {
     const header = readAt(position, BLOCK_BYTES);
+    // Every bundle starts with its checksums.
     if (!entries.length && headerField(header, 'name') !== CHECKSUMS_FILE) throw notBundle(file);
     if (header.length < BLOCK_BYTES)
       throw new BootstrapError('usage', `${file}: is incomplete`, { hint: 'copy it again' });

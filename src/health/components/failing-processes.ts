@@ -29,6 +29,7 @@ export async function failingComponents(
 
 async function problemOf(client: NodeClient, component: PodComponent): Promise<FailedCheck | undefined> {
   if (component === 'etcd') {
+    // A member `serves` if it can handle client requests. 'answers' is the quick probe, which starts no process on the node.
     const { serves, problem, timedOut } = await client.etcd('answers');
     return serves ? undefined : { code: 'unhealthy', message: problem ?? 'it does not serve yet', timedOut };
   }

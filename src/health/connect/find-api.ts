@@ -21,6 +21,7 @@ interface ApiAddress extends HostPort {
   readonly name: string;
 }
 
+/** An address without a ready API server. `seen` is the reason, as text. */
 export interface SeenApi {
   readonly name: string;
   readonly seen: string;

@@ -57,6 +57,7 @@ export interface NodeClient {
   /**
    * The certificate that a server presents; undefined without a server or TLS.
    * @param kubeletPort HTTPS port of the kubelet
+   * @param name the server name to request in the TLS handshake
    */
   certificate(server: Server, kubeletPort?: number, name?: string): Promise<ServedCertificate | undefined>;
   close(): void;
@@ -66,6 +67,7 @@ export interface NodeClient {
 export const COMPONENTS_WITH_HEALTH = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler'] as const;
 export type ComponentWithHealth = (typeof COMPONENTS_WITH_HEALTH)[number];
 
+/** `answers` only queries the member. If it does not respond, `certain` also checks whether any process listens on its port. */
 export type EtcdProbeDepth = 'answers' | 'certain';
 
 /** Timeout in seconds; a healthy process responds sooner. */
@@ -221,6 +223,7 @@ export async function firstAnswer<T>(
     try {
       return await ask(await nodeClient.api());
     } catch (error) {
+      // An HTTP error explains more than a failed connection, so only another HTTP error replaces it.
       if (!isResponse(failure) || isResponse(error)) failure = error;
     }
   }

@@ -91,6 +91,7 @@ async function observeWorker(api: ApiClient, object: Node, now: number, signal?:
   if (servers.length) return { node, servers, problem: undefined };
 
   const annotatedEndpoint = object.metadata?.annotations?.[ENDPOINT_ANNOTATION];
+  // `CUT_OFF` means that the kubelet itself cannot connect to the API. That says more than "not ready", so it is kept.
   const isCutOff = answer.problem === CUT_OFF;
   const problem =
     isNotReady && !isCutOff ? 'it is not ready' : (answer.problem ?? 'it does not report its API endpoint');

@@ -122,7 +122,10 @@ export function probeEndpoint(
 /** Seconds that a load balancer may need to detect API servers. */
 const TIMEOUT_SECONDS = 10;
 
-/** Why no control-plane node can connect to the API at an address within the time; empty if one can. */
+/**
+ * Waits until one control-plane node can connect to the API at `place`. Returns the error of each node on a timeout, otherwise
+ * [].
+ */
 export function endpointFailure(
   place: HostPort,
   nodeClients: ReadonlyMap<string, NodeClient>,

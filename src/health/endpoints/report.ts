@@ -41,7 +41,7 @@ export interface EndpointReport {
 /** An old endpoint and the clients that still use it. A type, not an interface, so that it can be printed as data. */
 export type FormerUse = {
   readonly endpoint: string;
-  /** ISO 8601. */
+  /** When it was replaced, or found to be still in use; ISO 8601. */
   readonly until: string;
   readonly workers: readonly string[];
   /** API objects that contain it, or whose pods use it: `ConfigMap kube-public/cluster-info`. */
@@ -65,7 +65,8 @@ export function endpointsRecorded(known: Endpoints, controlPlane: EndpointsSeen[
 }
 
 /**
- * The recorded endpoints, and all endpoints in use whose name would be missing in the certificates.
+ * The recorded endpoints, plus each endpoint that is in use but would be missing in the desired certificates. Such an endpoint
+ * is added as a former one, so that the certificates stay valid for it.
  * @param wanted the names for the certificate of each control-plane node
  * @param presumed endpoints that count as in use if the certificate of a node is valid for them
  */
@@ -87,7 +88,7 @@ export function endpointsFound(
   return withFormer(endpointsRecorded(known, controlPlane, now), used.filter(wouldBeMissing), now);
 }
 
-/** The control-plane nodes that a host may lead to: its owner, or any of them. */
+/** The control-plane nodes that a host may lead to: the node with this name or address, or else all (a load balancer). */
 function nodesBehind(controlPlane: EndpointsSeen['controlPlane'], host: string): readonly string[] {
   const owners = [...controlPlane].filter(([, { hosts }]) => isFor(namesOf(hosts), host));
   return (owners.length ? owners : [...controlPlane]).map(([name]) => name);

@@ -116,9 +116,14 @@ async function readAlarms(
 ): Promise<readonly EtcdAlarm[]> {
   // members list alarms in their errors, so without errors there are no alarms
   if (!status.errors.length) return [];
+  // If the request fails, the alarms are parsed from the status. `seenIn` rethrows errors that are not failed requests.
   return etcdAlarms(etcd, options).catch((error) => (seenIn(error) ? alarmsIn(status) : []));
 }
 
+/**
+ * A refused connection shows that no process listens. A forwarded connection is closed (`hung-up`) for other reasons too, so the
+ * node is asked then.
+ */
 async function isSurelyDead(error: unknown, listens: ReportOptions['listens']): Promise<boolean> {
   if (!(error instanceof ProbeError)) return false;
   if (error.problem === 'refused') return true;
@@ -148,6 +153,8 @@ export async function etcdReports(
     ),
   );
 
+  // The member list comes from a member with a quorum if possible. `others` are the members in it that belong to none of
+  // `nodes`.
   const source = reports.find(({ serves }) => serves) ?? reports.find(({ members }) => members?.length);
   const hasReport = ({ id, name }: EtcdMember) =>
     reports.some(({ status, member }) => (status ? status.memberId === id : member === name));

@@ -37,14 +37,14 @@ export interface EtcdMemberView extends Omit<EtcdMember, 'isLearner'> {
 }
 
 export interface EtcdView {
-  /** By name; empty if no member could report the list. */
+  /** In the order of the cluster file; empty if no member could report the list. */
   readonly members: readonly EtcdMemberView[];
   /** Healthy voting members needed for a quorum; 0 if the members are unknown. */
   readonly needed: number;
   readonly healthyVoters: number;
   /** Name of the leader, if it has a quorum. */
   readonly leader: string | undefined;
-  /** About the cluster, its members, the leader or the term. */
+  /** A message for each fact on which the members disagree: the cluster ID, the member list, the leader or the term. */
   readonly disagreements: readonly string[];
   /** Nodes on which no etcd listens. */
   readonly deadNodes: readonly string[];
@@ -214,6 +214,7 @@ export function reasonsNotToStop(view: EtcdView, name: string, options: StopOpti
   const member =
     view.members.find(({ endpointNode }) => endpointNode === name) ?? view.members.find((m) => m.name === name);
   if (!view.members.length) return ['no etcd member reports the list of members, so the quorum is unknown'];
+  // The node has no member. That is only safe if no etcd listens there: otherwise an unidentified process might be a member.
   if (!member) return view.deadNodes.includes(name) ? [] : [`no etcd member is known to run on ${name}`];
   return member.healthy ? reasonsNotToStopHealthy(view, member, options) : reasonsNotToStopUnhealthy(view, member);
 }
@@ -308,9 +309,10 @@ function unhealthyReason(member: EtcdMemberView): string {
 }
 
 /**
- * The minor version of the etcd cluster, if it is older than its members: during a downgrade, or right after an upgrade. Members
- * of that minor version still start; older ones panic (etcd, server/etcdserver/version: downgrade.go, monitor.go). Undefined if
- * it is the version of the oldest member.
+ * The version at which the etcd cluster works, if some member runs a newer minor version: during a downgrade, or in the middle
+ * of an upgrade. It is taken from the storage versions of the members. Members of that minor version still start; older ones
+ * panic (etcd, server/etcdserver/version: downgrade.go, monitor.go).
+ * Undefined if the versions of the members are enough to know it.
  */
 export function etcdClusterVersion({ members }: EtcdView): Release | undefined {
   const isDowngrading = members.some((member) => member.isDowngrading);

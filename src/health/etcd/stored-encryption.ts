@@ -48,7 +48,10 @@ export async function storedWith(
   return found;
 }
 
-/** Whether a provider can read objects that are stored like this. A KMS plugin is only identified by its name. */
+/**
+ * Whether `provider` has encrypted the objects whose prefix in etcd gives `stored`. The prefix has only a kind and a name, so
+ * for named keys and KMS plugins only these two parts of `provider` are compared.
+ */
 export function isStoredBy(stored: Provider, provider: Provider): boolean {
   const [kind, name] = provider.split(':');
   const isStoredByName = keyNameOf(provider) !== undefined || kind === 'kms';
@@ -64,7 +67,10 @@ const ETCD_PATHS: Readonly<Record<string, string>> = {
   services: 'services/specs',
 };
 
-/** Built-in resources are stored by name, custom ones below their group; for groups in k8s.io, both are possible. */
+/**
+ * The possible paths of a resource below the etcd prefix. Built-in resources are stored by their name, and custom ones below
+ * their group. A group without a dot, or in k8s.io, may belong to either kind, so both paths are returned.
+ */
 function etcdPathsOf(resource: string): readonly string[] {
   const known = ETCD_PATHS[resource];
   if (known !== undefined) return [known];

@@ -49,15 +49,19 @@ export interface Source {
 export function comparePod(comparison: Comparison, seen: PodsOnNode): Compared {
   const { pod, declared, source, path, run, problems } = comparison;
   const mirror = mirrorOf(pod, run, seen.node, seen.mirrors);
-  const ofRun = runProblem(comparison, seen);
-  const ofMirror = declared && mirrorProblem(comparison, mirror, seen, ofRun !== undefined);
+  const problemOfRun = runProblem(comparison, seen);
+  const problemOfMirror = declared && mirrorProblem(comparison, mirror, seen, problemOfRun !== undefined);
   return {
     row: { node: seen.node, pod, declared, source: source.state, path, run, mirror },
     pod,
-    problems: [...problems, ofRun, ofMirror].filter((each) => each !== undefined),
+    problems: [...problems, problemOfRun, problemOfMirror].filter((each) => each !== undefined),
   };
 }
 
+/**
+ * What `state.ts` knows about one pod. `run` is its state in the container runtime, `declared` its entry in the cluster file,
+ * and `problems` are those that were already found in its source.
+ */
 interface Comparison extends Pick<PodRow, 'pod' | 'run'> {
   readonly declared?: DeclaredPod;
   readonly source: Source;
@@ -65,24 +69,25 @@ interface Comparison extends Pick<PodRow, 'pod' | 'run'> {
   readonly problems: readonly UnplacedProblem[];
 }
 
-/** Why the running pod is not what the kubelet is given. */
+/** Why the running pod differs from the manifest that the kubelet has, or still runs without one; undefined if all is correct. */
 function runProblem(comparison: Comparison, seen: PodsOnNode): UnplacedProblem | undefined {
   const { pod: podName, source, run } = comparison;
   const { node, logs } = seen;
-  const reason = isKubeletStopped(seen) ? `: the kubelet is ${seen.contact.facts.kubelet.active}` : '';
+  const stoppedNote = isKubeletStopped(seen) ? `: the kubelet is ${seen.contact.facts.kubelet.active}` : '';
   const hint = kubeletHint(comparison, seen);
-  if (!source.isGiven) return run.pod?.ready ? problem('still-running', `still runs${reason}`, hint) : undefined;
+  if (!source.isGiven) return run.pod?.ready ? problem('still-running', `still runs${stoppedNote}`, hint) : undefined;
 
   const error = lastKubeletError(logs.get('kubelet') ?? '', nameOnNode(podName, node), isOfStart);
   const isMissing = run.state === 'absent' || run.isOld;
-  const rejection = isMissing && !reason && !error ? rejectionProblem(comparison, seen) : undefined;
+  // A rejected manifest is only considered if neither a stopped kubelet nor a start error explains why the pod is missing.
+  const rejection = isMissing && !stoppedNote && !error ? rejectionProblem(comparison, seen) : undefined;
   if (rejection) return rejection;
   if (run.state === 'absent')
-    return problem('not-running', `does not run${reason || quoted(error)}`, error ? journalHint(node) : hint);
+    return problem('not-running', `does not run${stoppedNote || quoted(error)}`, error ? journalHint(node) : hint);
   if (run.isOld) {
     const short = (digest: string | undefined) => digest?.slice(0, 8) ?? 'unknown';
     const message = `runs revision ${short(digestIn(run.pod?.annotations))}, but should run ${short(source.digest)}`;
-    return problem('older', `${message}${reason}`, hint);
+    return problem('older', `${message}${stoppedNote}`, hint);
   }
   return containerProblem(comparison, seen, error);
 }
@@ -158,13 +163,15 @@ function containerProblem(
   return problem('not-running', `${message}${quoted(error)}`, journalHint(node));
 }
 
+/** The state of the mirror pod of a static pod, compared with the pod that runs (`run`). */
 export function mirrorOf(podName: string, run: PodVerdict, node: string, mirrors: MirrorsSeen): MirrorState {
   if (mirrors.kind === 'none') return { kind: 'none' };
   if (mirrors.kind === 'silent') return { kind: 'unknown' };
 
   const pod = mirrors.pods.get(nameOnNode(podName, node));
   if (!pod) return run.pod?.ready ? { kind: 'missing' } : { kind: 'none' };
-  // the kubelet uses its hash of the manifest as the UID of the pod
+  // The mirror pod is stale if no pod runs, or if it belongs to a different manifest. The kubelet uses its hash of the manifest
+  // both as `configHash` and as the UID of the running pod.
   const isStale =
     run.state !== 'unknown' && (!run.pod || (pod.configHash !== undefined && pod.configHash !== run.pod.uid));
   return { kind: isStale ? 'stale' : 'seen', pod };
@@ -203,6 +210,7 @@ function readinessProblem(
   node: string,
 ): UnplacedProblem | undefined {
   const { waitingReason, waitingMessage, phase } = mirror;
+  // The pod is probably still starting, and the runtime cannot be read to show otherwise.
   if (run.state === 'unknown' && phase === 'Pending' && !waitingReason) return undefined;
 
   let why = '';

@@ -35,6 +35,8 @@ export async function readContainers({ agent, fileSet }: Pick<ManagedNode, 'agen
   const stale = records('mount').filter(([pod = '', path = '', how]) => {
     // For etcd, only mounts below /etc count. If its data directory was deleted, a restart would lose the data that it still has open.
     if (pod === 'etcd' && !path.startsWith('/etc/')) return false;
+    // A mount that is not deleted only differs from the node's directory of the same path. That is normal if the pod mounts some
+    // other directory there.
     return how === 'deleted' || mountsSamePath(fileSet, pod, path);
   });
 

@@ -71,11 +71,13 @@ function updateFromKubelets(
   outdated: readonly Pick<DesiredPod, 'name' | 'digest'>[],
   ofKubelets: readonly (readonly [name: string, pod: MirrorPod])[],
 ): void {
+  // A mirror pod that is not ready gets the state that its kubelet has for the same manifest (`configHash`).
   for (const [name, pod] of found) {
     const [, current] = ofKubelets.find(([, { configHash }]) => configHash && configHash === pod.configHash) ?? [];
     if (current && mayBeStale(pod)) found.set(name, current);
   }
 
+  // If the API lacks a desired pod or has an older one, the kubelet may already run the desired one.
   for (const { name, digest } of outdated) {
     const [, current] = ofKubelets.find(([each, pod]) => each === name && digestIn(pod.annotations) === digest) ?? [];
     if (current) found.set(name, found.has(name) ? current : { ...current, isMissingInApi: true });

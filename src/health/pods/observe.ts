@@ -41,6 +41,7 @@ export interface ObservedPods {
 export type MirrorsSeen =
   /** The cluster has no control-plane nodes. */
   | { readonly kind: 'none' }
+  /** The API does not respond, so the mirror pods are unknown. */
   | { readonly kind: 'silent'; readonly why: string }
   /** By pod name with the node name appended, e.g. `default/web-cp1`. */
   | { readonly kind: 'seen'; readonly pods: ReadonlyMap<string, MirrorPod> };
@@ -116,7 +117,7 @@ function podsOfEntry(
   });
 }
 
-/** SHA-256 of the current file on a node, and of the same file in the last revision; undefined if it does not exist there. */
+/** The SHA-256 of a file: `there` as it is on the node now, and `applied` as in the last revision. Undefined if it is missing. */
 export function fileDigestsOn({ contact: { facts } }: ReachedNode, path: string) {
   return {
     there: facts.files.get(path)?.sha256 || undefined,
@@ -171,11 +172,15 @@ async function readMirrors({ api, nodes, signal }: ObservePodsInput): Promise<Mi
   }
 }
 
-/** Errors and log lines of pods that do not run correctly; empty if all do, or if the node cannot be read. */
+/**
+ * The kubelet's log (key `kubelet`) and the logs of exited pods (by pod name). Empty if all pods run correctly, or if the node
+ * cannot be read.
+ */
 async function readLogs(agent: NodeAgent, state: ReachedNode, wanted: DesiredPods, mirrors: MirrorsSeen) {
   const { node, manifests } = state;
   const managed = new Set(wanted.manifests.get(node)?.values());
   const declared = new Map(wanted.declared.filter((pod) => pod.node === node).map((pod) => [pod.podName, pod]));
+  // The declared pods that should run, and the pods of manifests that bootstrap does not manage.
   const pods = new Set([
     ...[...declared.values()].filter(({ isStopped }) => !isStopped).map(({ podName }) => podName),
     ...manifests.flatMap(({ pod }) => pod ?? []).filter((pod) => !managed.has(pod)),

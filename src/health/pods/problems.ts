@@ -59,6 +59,8 @@ function startErrorIn(
   if (verdict.state === 'running' && !verdict.isOld) return '';
 
   const current = currentUid(verdict);
+  // An instance is one sandbox of the pod: each version of its manifest has its own, with its own UID. While the desired version
+  // has no sandbox, its UID is unknown, so any UID that does not belong to an older instance is taken for it.
   const olderInstances = instancesOf(runtime, name).filter(({ annotations }) => digestIn(annotations) !== digest);
   const isDesiredInstance = (uid: string | undefined) =>
     current === undefined ? !olderInstances.some((other) => other.uid === uid) : uid === current;

@@ -43,7 +43,8 @@ export function listRejection(log: string): string {
   const lines = log.split('\n');
   const index = lines.findLastIndex((line) => line.includes('"Failed to read pods from URL'));
   const error = valueIn(lines[index], 'err');
-  // the kubelet also reports success if it gets the same invalid list again
+  // A later success normally means that the error is over. That does not hold for an invalid list: the kubelet also logs success
+  // when it gets the same invalid list again.
   const isAboutContent = /^(?:invalid pod|static pods may not)/.test(error);
   const isOver =
     !isAboutContent && lines.slice(index).some((line) => line.includes('"Successfully read pods from URL"'));

@@ -1,6 +1,9 @@
 /**
  * Compares the user's static pods in the cluster file with what `observe.ts` has read. The result is a row for each pod, and its
  * problems.
+ *
+ * A pod's *source* is where the kubelet gets its manifest from: a file, or the URL of `bootstrap serve`. `SourceState`, near the
+ * end of this file, explains its states. An *instance* is one sandbox of a pod in the container runtime.
  */
 
 import type { RuntimePod } from '../../machines/runtime-pods.ts';
@@ -102,6 +105,7 @@ function compareDeclaredPod(declared: DeclaredPod, seen: PodsOnNode): Compared {
   );
   const files = seen.manifests.filter(({ pod }) => pod === podName);
   const containers = files[0]?.containers.length ? files[0].containers : manifestPod(declared.manifest).containers;
+  // Only instances from the declared source (file or URL) are judged. If there is none, an instance from the other one counts.
   const run = runOf(podName, seen, { digest: source.digest, containers }, runsFromDeclaredSource ? via : undefined);
 
   const path = source.state === 'by URL' ? undefined : (files[0]?.path ?? declared.file?.path);
@@ -112,7 +116,10 @@ function compareDeclaredPod(declared: DeclaredPod, seen: PodsOnNode): Compared {
   return comparePod({ pod: podName, declared, source, path, run, problems }, seen);
 }
 
-/** @param files all manifests on the node that declare this pod */
+/**
+ * Reports a pod that the kubelet gets twice: also from an unmanaged file, or from both a file and the URL.
+ * @param files all manifests on the node that declare this pod
+ */
 function secondSourceProblems(
   declared: DeclaredPod,
   files: readonly ManifestSeen[],
@@ -130,16 +137,23 @@ function secondSourceProblems(
   return [problem('two-sources', 'runs twice, from a file and from the URL', applyCommand(seen.node))];
 }
 
+/**
+ * Compares the pod's file on the node with the desired one and with that of the last revision. A stopped pod has its manifest in
+ * a separate folder (`stoppedFile`), which the kubelet does not read.
+ */
 function sourceByFile(pod: DeclaredPod, seen: ReachedNode): Source {
   const activePath = manifestFile(pod);
   const isActive = fileDigestsOn(seen, activePath).there !== undefined;
   const digest = seen.manifests.find(({ path }) => path === activePath)?.digest;
+  // The pod should be stopped, but its manifest is in the kubelet's directory. Either a user has put it there (`edited`), or the
+  // stop is not applied yet (`left`).
   if (pod.isStopped && isActive)
     return { state: fileDigestsOn(seen, activePath).applied === undefined ? 'edited' : 'left', isGiven: true, digest };
 
   const { there: actualSha, applied: appliedSha } = fileDigestsOn(seen, pod.file?.path ?? activePath);
   const given = { isGiven: isActive, digest };
   if (actualSha === undefined) {
+    // The pod should run, but the last revision has stopped it.
     if (!pod.isStopped && fileDigestsOn(seen, stoppedFile(pod)).applied !== undefined)
       return { state: 'stopped', ...given };
     return { state: appliedSha === undefined ? 'not applied' : 'missing', ...given };
@@ -154,6 +168,7 @@ function sourceByUrl(pod: DeclaredPod, seen: PodsOnNode): Source {
   if (pod.isStopped) return isServed ? { state: 'left', isGiven: true, digest } : { state: 'stopped', isGiven: false };
 
   const file = manifestFile(pod);
+  // The last revision still delivers this pod as a file: the switch to the URL is not applied yet.
   if (fileDigestsOn(seen, file).applied !== undefined)
     return { state: 'older', isGiven: true, digest: seen.manifests.find(({ path }) => path === file)?.digest };
   if (!isServed) return { state: 'not applied', isGiven: false };

@@ -53,10 +53,13 @@ const STOP_PATTERNS: readonly (readonly [RegExp, StopKind])[] = [
   [/^\w+: (Pod was rejected|The node had condition)/, 'rejected'],
 ];
 
-/** The pod has exceeded its own limits. */
+/** The reasons that show that a pod has exceeded its own limits. Evictions for pressure on the node are matched earlier. */
 const OWN_REASONS = ['Evicted', 'DeadlineExceeded', 'OOMKilled'];
 
-/** Whether the pod was deleted, has got other images, or has exceeded its own limits. */
+/**
+ * Whether something other than the kubelet restart explains a stop: the pod was deleted, its status gives a reason, its images
+ * have changed, or it has exceeded its own limits.
+ */
 function hasOwnCause(before: RunningPod, pod: Pod, events: readonly ApiEvent[]): boolean {
   const { status = {} } = pod;
   if (isTerminating(pod) || status.reason || summarizePod(pod).images !== before.images) return true;

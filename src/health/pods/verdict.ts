@@ -1,4 +1,10 @@
-/** Decides whether a static pod runs as desired. The source is the container runtime, the pod's log files, or its mirror pod in the API. */
+/**
+ * Decides whether a static pod runs as desired. The source is the container runtime, the pod's log files, or its
+ * mirror pod in the API.
+ *
+ * A *step* is the installation of one revision on a node during a rollout. An *instance* is one sandbox of a pod in the runtime:
+ * the old and the new version of a pod can exist at the same time.
+ */
 
 import type { PodRun } from '../../machines/agent.ts';
 import type { RuntimeContainer, RuntimePod, RuntimePods } from '../../machines/runtime-pods.ts';
@@ -96,7 +102,7 @@ export interface ByApi {
 
 type ExpectedPod = Omit<DesiredPod, 'component'>;
 
-/** The state of a pod of a node. All checks use this function, so they agree. */
+/** The state of a pod of a node, from the best source in `by`. Log files are only used if the runtime cannot be queried. */
 export function judgePod(desired: ExpectedPod, by: ByRuntime | ByApi): PodVerdict {
   if ('mirrors' in by) return judgeMirror(desired, by);
   if (by.runtime && by.runtime.source !== 'none') return judgeRuntime(desired, by, by.runtime);
@@ -145,6 +151,7 @@ function judgeRuntime({ name, digest, containers }: ExpectedPod, by: ByRuntime, 
   // Only crictl shows the digest of a pod. Without it, a pod counts as the desired one if it did not exist before.
   const isDesired = ({ uid, annotations }: RuntimePod) =>
     runtime.source === 'crictl' ? digestIn(annotations) === digest : !before?.pods.some((pod) => pod.uid === uid);
+  // Prefer a ready instance of the desired version, then any ready instance.
   const pod =
     instances.find((each) => each.ready && isDesired(each)) ??
     instances.find(({ ready }) => ready) ??
@@ -161,7 +168,8 @@ function judgeRuntime({ name, digest, containers }: ExpectedPod, by: ByRuntime, 
   const since = state === 'running' ? lastStart(pod, names) : undefined;
 
   const isOld = !isDesired(pod);
-  // restarts of the old pod do not count for the new one, and an init container may succeed after some attempts
+  // Restarts of an old pod do not count for the new one. Init containers (not in `names`) do not count either, because they may
+  // succeed after some attempts.
   const crashing = isOld ? [] : lacking.filter((each) => each.state !== 'unknown' && names.includes(each.name));
   return {
     state,
@@ -187,6 +195,10 @@ function lastStart({ containers }: RuntimePod, names: readonly string[]): string
   return times.filter(Boolean).sort().at(-1);
 }
 
+/**
+ * The containers among `names` that do not run, and the failing init containers that they may be waiting for.
+ * @param earlier the containers before the step; their restarts are subtracted
+ */
 function lackingOf({ containers }: RuntimePod, names: readonly string[], earlier: readonly RuntimeContainer[]) {
   const restartsOf = ({ name, restarts }: RuntimeContainer) =>
     Math.max(0, restarts - (earlier.find((each) => each.name === name)?.restarts ?? 0));

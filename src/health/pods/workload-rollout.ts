@@ -24,6 +24,7 @@ export function rolloutOf(kind: Workload['kind'], object: WorkloadObject | undef
   return { kind: 'good' };
 }
 
+/** Whether its controller has processed the latest change, so that its status is current. */
 export const isObserved = ({ metadata, status }: WorkloadObject): boolean =>
   (metadata?.generation ?? 0) <= (status?.observedGeneration ?? 0);
 

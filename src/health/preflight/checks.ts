@@ -31,7 +31,9 @@ export interface PreflightProblem extends ClusterProblem {
   readonly node: string;
   /** How `preflight --fix` fixes it; undefined if it does not. */
   readonly fix: 'swap' | 'settings' | 'runtime' | undefined;
-  /** The node would work without an answer, so a recovery does not wait for one. */
+  /**
+   * The problem only asks the user for a setting (see `askForSources`). The node would work without it, so a recovery continues.
+   */
   readonly isQuestion?: true;
 }
 
@@ -117,6 +119,7 @@ export function brokenRequirements(cluster: Cluster, node: ClusterNode, lines: R
     ['names', checkEndpointName],
   ] as const;
 
+  // The checks report through callbacks. Only their errors are kept, and become warnings, because the node is already running.
   const found: Finding[] = [];
   for (const [area, check] of areas) {
     const error: Report = (message, hint, fix) => {

@@ -28,7 +28,11 @@ export function checkContainerd(context: CheckContext): void {
   checkFlannelPlugins(context);
 }
 
-/** What the machine has reported about the configuration of containerd. */
+/**
+ * What the machine has reported about the configuration of containerd, all as text. `access` is that to `file`, such as
+ * `missing` or `read-only`. `findsPlugins` says whether it searches /opt/cni/bin, and `readsHosts` whether it reads
+ * /etc/containerd/certs.d.
+ */
 function settingsOf({ all }: CheckContext) {
   const [file = '', access, cri, systemdCgroup, findsPlugins, plugins, runtime = 'runc'] = all('containerd')[0] ?? [];
   const [readsHosts = 'yes', sandboxImage = ''] = all('containerd-images')[0] ?? [];

@@ -19,6 +19,7 @@ export interface Machine extends Omit<MachineReport, 'node'>, ReturnType<typeof 
 export interface CheckContext extends Machine {
   /** Addresses of the machines whose firewall will be opened. */
   readonly opening: ReadonlySet<string>;
+  /** Reports a problem with the given severity. `error` and `warn` do so with a fixed one. */
   readonly say: ReportWithSeverity;
   readonly error: Report;
   readonly warn: Report;
@@ -40,7 +41,7 @@ export function reportReader({ lines }: MachineReport) {
 export function willInstallPackages({ cluster: { packages }, node, value, isRunning }: Machine): boolean {
   if (!packages || isRunning) return false;
 
-  // These two values are the installed versions.
+  // The third value of `kubelet` and the first of `runtime` are the installed versions; '' if the program is missing.
   const lacksKubelet = value('kubelet', 2) === '';
   const lacksContainerd = node.kubelet.criSocket.includes('containerd') && value('runtime') === '';
   return lacksKubelet || lacksContainerd;

@@ -32,6 +32,7 @@ export function checkHardware(context: CheckContext): void {
 const isBelow = (reported: string, limit: number): boolean => reported !== '' && Number(reported) < limit;
 
 function checkClock({ skew, uncertainty, say }: CheckContext): void {
+  // `skew` is the measured difference of the clocks. Up to `uncertainty` of it may only be the delay of the connection.
   const certainSkewMs = Math.abs(skew) - uncertainty;
   if (certainSkewMs > CLOCK_WARNING_MS)
     say(

@@ -66,7 +66,8 @@ function checkIpSet({ cluster, has, value, error }: CheckContext): void {
 
 function checkBridgeFilter(context: CheckContext): void {
   const { cluster, has, value, error, warn } = context;
-  // `no-bridge-filter` means that br_netfilter is not loaded. Its first value, the kernel release, is only set if the module is missing.
+  // `no-bridge-filter` means that br_netfilter is not loaded. Its values are only set if the module is missing: the kernel
+  // release, and `dnf` if the machine uses dnf.
   const release = value('no-bridge-filter');
   const usesDnf = value('no-bridge-filter', 1) !== '';
 

@@ -15,7 +15,7 @@ export function checkLeftovers(context: CheckContext): void {
 }
 
 function checkTakenPorts({ node, value, all, error }: CheckContext): void {
-  // a kubelet that was just installed may already be running
+  // A kubelet that was just installed may already be running. The second value of `kubelet` is the state of its service.
   const isOfRunningKubelet = (port: string) => Number(port) === kubeletPort(node) && value('kubelet', 1) === 'active';
   const taken = all('taken')
     .map(([port = '']) => port)

@@ -41,7 +41,10 @@ export function opensFirewalld(machine: Machine): boolean {
   return willInstallPackages(machine) || networking.podSubnets.some((subnet) => !trusted.split(' ').includes(subnet));
 }
 
-/** Asks for the cluster's networks if `apply` would restrict a running firewalld to that of its interface. */
+/**
+ * Asks the user to list the networks that may connect, if `apply` will open firewalld and the cluster file lists none
+ * (`interface`). `apply` would otherwise admit only the network of the machine's own interface.
+ */
 export function askForSources(machine: Machine): readonly PreflightProblem[] {
   const { cluster, node } = machine;
   if (cluster.networking.firewallSources !== 'interface' || !opensFirewalld(machine)) return [];

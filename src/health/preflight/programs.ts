@@ -29,6 +29,8 @@ function checkRuntimeSocket({ cluster, node, value, error }: CheckContext): void
   if (!why) return;
 
   const { criSocket } = node.kubelet;
+  // `unknown service` comes from a containerd that runs with its CRI plugin disabled. A missing containerd is no problem if
+  // spec.packages will install it.
   const lacksContainerd = criSocket.includes('containerd') && !value('runtime') && !why.includes('unknown service');
   if (!lacksContainerd)
     error(`no container runtime responds at ${criSocket}: ${why}`, 'install or start it there, and enable the CRI');
@@ -37,6 +39,7 @@ function checkRuntimeSocket({ cluster, node, value, error }: CheckContext): void
 }
 
 function checkKubeletUnit({ node, value, error }: CheckContext): void {
+  // The values of `kubelet` are the load state of its unit, its active state, and the version of the program.
   const unitState = value('kubelet');
   const version = value('kubelet', 2);
   if (unitState !== 'not-found') return;

@@ -11,9 +11,9 @@ export const CONFIG_MAP_PATH = PATHS.configMaps.named(CONFIG_MAP.namespace, CONF
 export const KEYS = {
   /** The content of `pki/generations`, for commands without access to the nodes. */
   generations: 'generations',
-  /** With the time at which a change began: its `HistoryEntry`. */
+  /** Followed by the time at which a change began. The value is its `HistoryEntry`. */
   historyPrefix: 'change-',
-  /** With the name of a pool: its last `PoolVersion`s. */
+  /** Followed by the name of a pool. The value has its last `PoolVersion`s. */
   poolPrefix: 'pool-',
 } as const;
 
@@ -27,7 +27,7 @@ export type RecordAnnotation =
   | 'rolled-back-change'
   /** The digests of the changes of workloads that were rolled back last. */
   | 'reverted'
-  /** With the name of a DaemonSet or Deployment: its `UnfinishedRollout`. */
+  /** Followed by the name of a DaemonSet or Deployment. The value is its `UnfinishedRollout`. */
   | `rollout-${string}`
   /** `profile` once the cluster has a protection that its file does not state. */
   | 'protections'
@@ -37,7 +37,10 @@ export type RecordAnnotation =
   | 'network-policy'
   /** `pending` from a restore until `resetNetwork` has run. */
   | 'restored'
-  /** With a bucket: the `Instance` of the control-plane nodes, for machines from user-data. `none` stands for ''. */
+  /**
+   * If snapshots are uploaded: the name of this cluster in their bucket (`Instance` in workflows/backup/instances.ts), for
+   * machines from user-data. `none` stands for ''.
+   */
   | 'instance'
   /** The ID of the last finished replacement of a control-plane node. */
   | 'finished-replacement'
@@ -48,7 +51,8 @@ export const annotationIn = (configMap: ConfigMap | undefined, name: RecordAnnot
   configMap?.metadata?.annotations?.[`bootstrap/${name}`];
 
 /**
- * Sets or removes an annotation. Each annotation has its own field manager.
+ * Sets an annotation, or removes it if `value` is undefined. Each annotation has its own field manager, so that a server-side
+ * apply without it removes only that annotation.
  * @throws ProbeError if the API does not respond, or rejects it
  */
 export async function annotateRecord(

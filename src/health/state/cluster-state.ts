@@ -54,7 +54,8 @@ export async function readMachineFacts(node: ManagedNode, paths: readonly string
 const estimateMachineClock = ({ facts, clock }: MachineFacts): number => facts.clock + Date.now() - clock.received;
 
 /**
- * The current time on the machine that has written this Lease. A kubelet signs it with the name of its node, a leader with `HOSTNAME_UUID`.
+ * The current time on the machine that has written this Lease. Its holder is the name of the node for a kubelet, and
+ * `HOSTNAME_UUID` for a leader.
  * @returns undefined if that is none of these nodes, or it cannot be read
  */
 export async function readLeaseHolderClock(
@@ -198,8 +199,10 @@ function cacheApiReads(api: ApiClient, cache: ReadCache, failures: Map<string, s
     const { query = {}, metadataOnly = false, lines, fresh, readAgain } = options;
     // Any write drops the cached reads. That includes taking the lock of the API objects, whose previous holder may have changed them.
     if (method !== 'GET' && !query['dryRun']) cache.forget(api.what);
+    // Writes, filtered responses (`lines`) and requests on a new connection (`fresh`) bypass the cache.
     if (method !== 'GET' || lines || fresh) return api.request(method, path, options);
 
+    // Only failed reads of API objects are recorded for `listUnknown`; health endpoints and requests to kubelets are not.
     const send = path.startsWith('/api') && !KUBELET_PROXY_PATTERN.test(path) ? readAndRecord : api.request;
     if (readAgain) return send(method, path, options);
     return cache.read([api.what, path, query, metadataOnly], () => send(method, path, options), isCacheableResponse);

@@ -170,16 +170,19 @@ export function findOutdatedByApi(
   ofNodes: Iterable<GenerationRecord>,
 ): OutdatedDirectory | undefined {
   const histories = [...ofNodes].filter(({ generations }) => generations.length);
-  // a record that contradicts the nodes is from a restored snapshot, and no directory could match both
+  // An API record that contradicts the nodes comes from a restored etcd snapshot. It is ignored, because no directory could
+  // match both.
   const current = ofApi.filter((record) => findOutdatedDirectory(record, histories)?.kind !== 'unrelated');
   return findOutdatedDirectory(own, current);
 }
 
 const namesOf = (records: readonly { readonly name: string }[]) => [...new Set(records.map(({ name }) => name))];
 
+/** How the directory relates to a record. `ahead` means that the directory is not out of date; see also `compareGenerations`. */
 function compareRecord({ generations, trust, known = new Set() }: DirectoryTrust, record: GenerationRecord) {
   if (record.generations.length) return compareGenerations(generations, record.generations);
-  // workers and machines from user-data have no generations, also not if they are reverted to a snapshot
+  // Workers and machines from user-data record no generations, so their CAs are compared. If one still trusts a CA that this
+  // directory has removed, for example after a revert to a disk snapshot, it belongs to this cluster and is only behind.
   const hasRemovedCa = [...record.trust].some((line) => known.has(line) && !trust.has(line));
   if (hasRemovedCa) return { kind: 'ahead' } as const;
 
@@ -283,7 +286,10 @@ function trustedKeysIn(files: ReadonlyMap<string, Buffer>): TrustedKeys {
   return keys;
 }
 
-/** The CAs of bootstrap are valid for whole hours, plus the time by which they are backdated. */
+/**
+ * When a CA was created. bootstrap backdates `notBefore` of its own CAs by `BACKDATED_MS`. They are recognized by their
+ * validity, which is a whole number of hours plus that time.
+ */
 function createdAt({ notBefore, notAfter }: Certificate): number {
   return (notAfter - notBefore) % HOUR_MS === BACKDATED_MS ? notBefore + BACKDATED_MS : notBefore;
 }
@@ -316,7 +322,10 @@ export function revisionTrustPaths(revisions: readonly number[]): readonly strin
   ]);
 }
 
-/** What the files of a node trust. With the key of the cluster CA, the node also signs. */
+/**
+ * The `Trust` of a set of node files. If they include the key of the cluster CA (`hasKey`), it also has a `signs` line for that
+ * CA.
+ */
 export function trustOfFiles(
   read: (path: string) => Buffer | undefined,
   hasKey = read(SIGNING.key) !== undefined,

@@ -57,7 +57,10 @@ export async function readLocalVolumes(
   return kept.flat();
 }
 
-/** Of a deleted Node, only the labels with its name are known. */
+/**
+ * A stand-in for a Node that was already deleted. Its labels are guessed: each key under which a volume's affinity lists its
+ * name.
+ */
 function deletedNode(name: string, volumes: readonly PersistentVolume[]): SelectedNode {
   const terms = volumes.flatMap(({ spec }) => spec?.nodeAffinity?.required?.nodeSelectorTerms ?? []);
   const naming = terms
@@ -84,10 +87,11 @@ function isOnlyOn(volume: PersistentVolume, { node, pods, staying }: Placement):
 
   // rancher/local-path-provisioner, provisioner.go: only volumes below a sharedFileSystemPath get no affinity
   const provisioner = volume.metadata?.annotations?.['pv.kubernetes.io/provisioned-by'] ?? '';
+  // local-path-provisioner sets no affinity only for volumes on a shared file system (provisioner.go, sharedFileSystemPath).
   if (!nodeAffinity && provisioner.includes('local-path')) return false;
   // each machine has its own directory, so the data is wherever a pod has written it
   if (hostPath || local) return (matching.length > 0 && !reachesOthers) || pods.some((pod) => mounts(pod, volume));
-  // a disk in a zone outlives the last node of that zone
+  // Other volumes count only if their affinity names this machine. A disk that is bound to a zone outlives the zone's last node.
   return !reachesOthers && matching.some((term) => namesMachine(term, node));
 }
 

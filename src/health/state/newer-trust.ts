@@ -1,4 +1,10 @@
-/** Detects from the CA bundles on a node that another copy of the cluster directory has begun or finished a rotation. */
+/**
+ * Detects from the CA bundles on a node that another copy of the cluster directory has begun or finished a rotation.
+ *
+ * The phases of a rotation are `prepare` (the new key is generated), `trust` (both keys are trusted), `issue` or `sign` (the new
+ * one is used) and `distrust` (the old one is removed). Each phase is recorded as a generation. In this file, `own` is what this
+ * cluster directory has, and a `subject` is the CA or key that is rotated.
+ */
 
 import type { Generation, Trust } from '../../pki/records/generation.ts';
 import { parseRecordedPhase, type Rotated } from '../../pki/rotation/phases.ts';
@@ -35,20 +41,23 @@ export function findNewerTrust(
   own: History & { readonly trust: Trust },
   node: History & { readonly keys?: TrustedKeys },
 ): readonly NewerTrust[] {
-  // a generation is recorded on a node before its files are installed, so the recorded one may still be incomplete there
+  // `pending` are the directory's generations that the node may not have installed yet. They include its last recorded one,
+  // because a generation is recorded before its files are installed. The very first generation cannot have removed a key.
   const last = node.generations.at(-1);
   const recorded = own.generations.findIndex(({ id }) => id === last?.id);
-  const pending = inOrder(own.generations).slice(Math.max(recorded, 1));
+  const pending = withAscendingTimes(own.generations).slice(Math.max(recorded, 1));
 
   return [...(node.keys ?? [])].flatMap(([subject, keys]): readonly NewerTrust[] => {
     const trusted = [...own.trust].filter((line) => line.startsWith(`${subject} trusts `));
     if (!trusted.length || !keys.length) return [];
 
-    // only the end of a rotation, or its rollback, removes a key from a node that is in the middle of it
+    // The generations that may have removed a key of this node. If the node is in the middle of a rotation, only the end of that
+    // rotation or its rollback can have done so.
     const step = last && rotationStep(last);
     const isRotating = step?.subjects.includes(subject) && !['prepare', 'distrust'].includes(step.phase);
     const removals = isRotating ? pending.filter(rotationStep) : pending;
 
+    // A key is unknown if the directory does not trust it, and cannot have removed it either.
     const isUnknown = (key: TrustedKey, at: number) => {
       const isAfterKnown = keys.findLastIndex(({ line }) => own.trust.has(line)) === at - 1 && at > 0;
       return !own.trust.has(key.line) && !removals.some((each) => mayHaveRemoved(each, subject, key, isAfterKnown));
@@ -60,8 +69,11 @@ export function findNewerTrust(
   });
 }
 
-/** The generations with times that never decrease: they come from several clocks, and a CA from the same one as its first generation. */
-function inOrder(generations: readonly Generation[]): readonly Generation[] {
+/**
+ * The generations, with their times raised so that they never decrease. They come from the clocks of different computers, and
+ * `mayHaveRemoved` compares them with the creation times of CAs.
+ */
+function withAscendingTimes(generations: readonly Generation[]): readonly Generation[] {
   let latest = '';
   return generations.map((generation) => {
     if (generation.since > latest) latest = generation.since;
@@ -69,18 +81,27 @@ function inOrder(generations: readonly Generation[]): readonly Generation[] {
   });
 }
 
-/** @param isAfterKnown the key follows the last one in its bundle that the directory trusts */
+/**
+ * Whether this generation may have removed the key from the directory. It cannot have removed a key that was created later.
+ * @param isAfterKnown the key follows the last one in its bundle that the directory trusts
+ */
 function mayHaveRemoved(generation: Generation, subject: Rotated, key: TrustedKey, isAfterKnown: boolean): boolean {
   if (key.createdAt !== undefined && key.createdAt > Date.parse(generation.since)) return false;
 
   const step = rotationStep(generation);
-  // the user has edited pki/ or the cluster file
+  // The generation is not a phase of a rotation: the user has edited pki/ or the cluster file, which can remove any key.
   if (!step) return true;
   if (!step.subjects.includes(subject)) return false;
+  // A rollback to `prepare` removes the new key. `distrust` removes the old key, which is before the new one in a bundle; so a
+  // key that follows the last known one cannot be that old key.
   return step.direction === 'back' ? step.phase === 'prepare' : step.phase === 'distrust' && !isAfterKnown;
 }
 
-/** Whether the node has completed a phase after the one that the directory is in. */
+/**
+ * Whether the node has completed a later phase of the directory's current rotation: it has `removed` the old key, or is already
+ * `issuing` with the new one. Undefined if not.
+ * @param trusted the directory's keys for this subject; the last one is the new key
+ */
 function laterPhase(
   own: History & { readonly trust: Trust },
   subject: Rotated,
@@ -89,18 +110,18 @@ function laterPhase(
 ): NewerTrust['kind'] | undefined {
   const last = own.generations.at(-1);
   const step = last && rotationStep(last);
-  const fresh = keys.find(({ line }) => line === trusted.at(-1));
-  if (!fresh || !step?.subjects.includes(subject) || ['prepare', 'distrust'].includes(step.phase)) return undefined;
+  const newKey = keys.find(({ line }) => line === trusted.at(-1));
+  if (!newKey || !step?.subjects.includes(subject) || ['prepare', 'distrust'].includes(step.phase)) return undefined;
 
   if (trusted.some((line) => !keys.some((key) => key.line === line))) return 'removed';
-  const issuesWithFresh = own.trust.has(fresh.line.replace(' trusts ', ' issues '));
-  const isBeforeIssue = step.phase === 'trust' && step.direction === 'forward' && !issuesWithFresh;
-  return fresh.issues && isBeforeIssue ? 'issuing' : undefined;
+  const issuesWithNewKey = own.trust.has(newKey.line.replace(' trusts ', ' issues '));
+  const isBeforeIssue = step.phase === 'trust' && step.direction === 'forward' && !issuesWithNewKey;
+  return newKey.issues && isBeforeIssue ? 'issuing' : undefined;
 }
 
 const rotationStep = ({ what }: Generation) => parseRecordedPhase(what);
 
-/** A continuation of a node's name. */
+/** The finding as the rest of a sentence that starts with the node's name. */
 export function newerTrustText({ subject, kind }: NewerTrust): string {
   const key = subject === 'service-account' ? 'service-account key' : `${subject} CA`;
   if (kind === 'unknown') return `trusts an unknown ${key}`;

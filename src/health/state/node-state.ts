@@ -64,7 +64,7 @@ export interface NodeState {
   readonly certificates: readonly CertificateSeen[];
   /** Certificates presented in TLS handshakes. */
   readonly served: readonly ServedCertificate[];
-  /** The certificate that its API server presents for `LOOPBACK_NAME`. */
+  /** The certificate that its API server has generated at startup for its requests to itself (`LOOPBACK_NAME`). */
   readonly loopback?: Certificate | undefined;
   readonly drift: readonly Drift[];
   /** Files in the manifests directory that bootstrap does not manage. */
@@ -109,6 +109,7 @@ export interface ManifestSeen extends ManifestPod {
 
 export interface CertificateSeen extends Pick<Certificate, 'notBefore' | 'notAfter' | 'fingerprint'> {
   readonly path: string;
+  /** The node renews this certificate itself (spec.pki.extendOnNodes). */
   readonly isExtendable?: boolean;
 }
 
@@ -283,6 +284,10 @@ const readMachineReport = async (node: ManagedNode, { questions }: Processes) =>
   containers: await readContainers(node).catch(() => NO_CONTAINERS),
 });
 
+/**
+ * Checks the health endpoints, mirror pods, Node and Lease of a node, and reads the logs of its unhealthy components. A machine
+ * without a revision is not a node yet, so its logs and its report are left out.
+ */
 async function checkProcesses(
   node: ManagedNode,
   facts: NodeFacts,
@@ -358,6 +363,8 @@ async function explainUnhealthyPods(
   );
   const pods = [...all.filter(({ pod }) => unhealthy.some((component) => component === pod)), ...balancers];
 
+  // `machine` is empty if the machine has no revision, or its first report has failed. The longer `diagnose` is then skipped
+  // too.
   const needsDiagnosis = machine.size > 0 && (unhealthy.length + balancers.length > 0 || runtime.problem !== undefined);
   const [startErrors, balancerLogs, diagnosis] = await Promise.all([
     podStartErrors(agent, pods, runtime).catch(() => new Map<string, string>()),

@@ -1,4 +1,8 @@
-/** Detects an unfinished Kubernetes upgrade from the revisions on the nodes. */
+/**
+ * Detects an unfinished Kubernetes upgrade from the revisions on the nodes.
+ *
+ * During an upgrade, the new API servers emulate the previous minor version, so that the upgrade can still be undone.
+ */
 
 import { newestVersion, releaseOf } from '../../kubernetes/versions/version.ts';
 import { REVISIONS } from '../../machines/revisions.ts';
@@ -65,6 +69,10 @@ export async function findPreviousVersion(
   return upgrade?.from ?? (kubelet ? `v${releaseText(kubelet)}` : newestVersion(minor));
 }
 
+/**
+ * The open upgrade according to the stored revisions of one node, as a list with one entry or none. `minor` is the previous
+ * minor version. `from` is undefined if no revision with that version is left.
+ */
 async function readOnNode(node: ManagedNode) {
   const { revisions, current = 0 } = await node.agent.facts(factsRequest(node));
   const kept = revisions.filter(({ number, takenBack }) => number === current || (number < current && !takenBack));
@@ -77,12 +85,12 @@ async function readOnNode(node: ManagedNode) {
     return release ? [{ at, release, contents }] : [];
   });
 
-  const now = history.at(-1);
-  const minor = now && emulatedUnlikeDesired(now.contents, node.fileSet);
-  if (!now || minor === undefined) return [];
+  const latest = history.at(-1);
+  const minor = latest && emulatedUnlikeDesired(latest.contents, node.fileSet);
+  if (!latest || minor === undefined) return [];
 
   const last = history.findLastIndex(({ release }) => release.minor === minor);
   const previous = history[last];
   const from = previous && `v${releaseText(previous.release)}`;
-  return [{ minor, from, since: Date.parse(history[last + 1]?.at ?? now.at) }];
+  return [{ minor, from, since: Date.parse(history[last + 1]?.at ?? latest.at) }];
 }

@@ -1,4 +1,10 @@
-/** The record of `nodes replace` for a pool of workers. It is a ConfigMap, so that any later run can resume an interrupted replacement. */
+/**
+ * The record of `nodes replace` for a pool of workers. It is a ConfigMap, so that any later run can resume an
+ * interrupted replacement.
+ *
+ * `nodes replace` drains a worker, deletes its Node, and runs the user's program (`--with`) that replaces the machine. That is
+ * "the program" in this file. It then waits for a new Node, the replacement.
+ */
 
 import { isSuccess } from '../../clients/api-client.ts';
 import {
@@ -63,7 +69,7 @@ export interface PodOwner {
 /** What a later run must know, wherever and whenever it runs. Each step is recorded before it is taken. */
 export interface PoolRecord {
   readonly removals: readonly Removal[];
-  /** The UIDs of the Nodes that cannot be their replacements. */
+  /** The UIDs of the Nodes that already existed, and so cannot be the replacements of these machines. */
   readonly known: readonly string[];
   /** The labels that their replacements were expected to have, as one text. */
   readonly desired: string;
@@ -71,9 +77,9 @@ export interface PoolRecord {
   readonly rejected: readonly string[];
   /** The Nodes that the user has named for an unfinished run, with their UIDs. It does not replace their new machines again. */
   readonly named: readonly Pick<Machine, 'name' | 'uid'>[];
-  /** What must run again before the next drain. */
+  /** The workloads that had pods on the drained machines. They must run again before the next drain. */
   readonly work: readonly PodOwner[];
-  /** When that was last added to, in ISO 8601. */
+  /** When `work` last got an entry, in ISO 8601. */
   readonly workSince: string;
   /** Like `known`, for a machine that has returned to service: a slow cloud may still delete it, and may have created its replacement. */
   readonly knownAtReturn: readonly string[];
@@ -111,7 +117,7 @@ export async function readPoolRecord(api: ObjectApi, pool: string): Promise<Pool
   if (!object) return EMPTY_RECORD;
 
   const record = parseJson(object.data?.['replacement'] ?? '');
-  // 0.7.0 stores only the first five fields
+  // Version 0.7.0 of bootstrap stores only the first five fields, so the others get their defaults.
   if (isPoolRecord(record)) return Object.assign({}, EMPTY_RECORD, record);
   throw new BootstrapError('failed', `${what} is not a record of a replacement that this version supports`, {
     hint: `check that no machine of ${pool} is missing, then run ${suggest(forgetCommand(pool))}`,

@@ -24,6 +24,7 @@ export function deleteCommand(
   object: Kind & { readonly namespace: string | undefined; readonly name: string },
 ): string {
   const { apiVersion, kind, namespace, name } = object;
+  // For a kind with a dotted API group, kubectl gets the group too, because two groups can have a kind of the same name.
   const isCustom = apiVersion.includes('.') && kind !== 'CustomResourceDefinition';
   const [group] = apiVersion.split('/');
   const resource = isCustom ? `${kind.toLowerCase()}.${group}` : kind.toLowerCase();

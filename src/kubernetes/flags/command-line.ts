@@ -10,7 +10,7 @@ export interface Flag {
   readonly value: string | undefined;
 }
 
-/** pflag and Go's own flag package also accept `-v=4`. */
+/** Matches `--name`, `--name=value`, and `-v=4`, which pflag and the flag package of Go accept too. */
 const FLAG = /^-(?:-([^=]+)(?:=(.*))?|([^-=]+)=(.*))$/s;
 
 /** The command and arguments of a container. */

@@ -17,6 +17,7 @@ export interface TypeProblem extends Problem {
   readonly isHarmless?: boolean;
 }
 
+/** Returns the problem of a value, as text or as an object. Both `false` and undefined mean that the value is valid. */
 type Check = (value: string) => ValueProblem | TypeProblem;
 
 const inItem = (item: string, problem: Problem | string): TypeProblem => ({ ...asProblem(problem), item });

@@ -58,6 +58,7 @@ function stateOf(text: string) {
 function checkGate(program: Program, asEmulated: Program, data: GateData, gate: string, value: boolean) {
   const { featureGates: gates, gatesMissingIn = {} } = data;
   const text = programText(program);
+  // `gatesMissingIn` lists, for each gate, the programs that lack it. `there` means that the list has an entry for this version.
   const lacking = availabilityIn(program, gatesMissingIn, gate);
   if (lacking.kind === 'there' && lacking.is.split(' ').includes(program.name))
     return error(`${text} has no feature gate ${gate}`, 'set it only for the components that have it');

@@ -41,20 +41,20 @@ const isAllowed = (name: string, patterns: readonly string[]): boolean =>
   patterns.some((each) => (each.endsWith('*') ? name.startsWith(each.slice(0, -1)) : name === each));
 
 /** The sysctls and patterns that are no longer allowed, or only in part. */
-export function listRemovedSysctls(now: KubeletSetup, desired: KubeletSetup): readonly string[] {
+export function listRemovedSysctls(current: KubeletSetup, desired: KubeletSetup): readonly string[] {
   // unknown files in --config-dir can still allow them
   if (!desired.kubelet || desired.kubeletFlags?.has('config-dir')) return [];
 
   const allowed = listAllowedSysctls(desired);
-  return listAllowedSysctls(now).filter((pattern) => !isAllowed(pattern, allowed));
+  return listAllowedSysctls(current).filter((pattern) => !isAllowed(pattern, allowed));
 }
 
 /** The sysctls of a pod that only the current settings allow. */
-export function listForbiddenSysctls({ spec }: Pod, now: KubeletSetup, desired: KubeletSetup): readonly string[] {
+export function listForbiddenSysctls({ spec }: Pod, current: KubeletSetup, desired: KubeletSetup): readonly string[] {
   return (spec?.securityContext?.sysctls ?? [])
     .map(({ name = '' }) => normalizeSysctl(name))
     .filter(
-      (name) => isAllowed(name, listRemovedSysctls(now, desired)) && !isAllowed(name, listAllowedSysctls(desired)),
+      (name) => isAllowed(name, listRemovedSysctls(current, desired)) && !isAllowed(name, listAllowedSysctls(desired)),
     );
 }
 
@@ -68,10 +68,10 @@ function readTopology({ config, flag }: KubeletSettings) {
 }
 
 /** Whether the topology manager may reject pods that it has admitted. Which ones is unknown: the API does not show their NUMA nodes. */
-export function hasStricterTopology(now: KubeletSettings, desired: KubeletSettings): boolean {
-  const before = readTopology(now);
+export function hasStricterTopology(current: KubeletSettings, desired: KubeletSettings): boolean {
+  const before = readTopology(current);
   const after = readTopology(desired);
-  if (!now.config || !after.strictness) return false;
+  if (!current.config || !after.strictness) return false;
   return after.strictness > before.strictness || (after.alignsPods && !before.alignsPods);
 }
 

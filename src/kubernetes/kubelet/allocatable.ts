@@ -39,6 +39,7 @@ export function readMap({ config, flag }: KubeletSettings, field: string, flagNa
 
 function computeEvictionThreshold(settings: KubeletSettings, signal: string, capacity: number): number {
   const given = readMap(settings, 'evictionHard', 'eviction-hard');
+  // Setting any threshold drops all default thresholds, unless mergeDefaultEvictionSettings is true.
   const defaults = !given || below(settings.config, 'mergeDefaultEvictionSettings') ? EVICTION_DEFAULTS : {};
   const threshold = String(below(given, signal) ?? defaults[signal] ?? 0);
   if (!threshold.endsWith('%')) return thousandthsOf(threshold);
@@ -56,14 +57,15 @@ const SIGNAL_STATS = {
 } as const;
 
 /** The signals for which a kubelet with the new settings would evict pods immediately, although it does not now. */
-export function listCrossedThresholds(summary: Json | undefined, now: KubeletSettings, desired: KubeletSettings) {
+export function listCrossedThresholds(summary: Json | undefined, current: KubeletSettings, desired: KubeletSettings) {
   return Object.entries(SIGNAL_STATS).flatMap(([signal, [path, freeField, totalField]]) => {
     const amount = (field: string) => Number(below(summary, 'node', ...path, field)) * 1000;
     const free = amount(freeField);
+    // For memory, the summary has the used amount instead of a total, so the free amount is added.
     const total = amount(totalField) + (signal === 'memory.available' ? free : 0);
     const isCrossed = (settings: KubeletSettings) =>
       total > 0 && free < computeEvictionThreshold(settings, signal, total);
-    return isCrossed(desired) && !isCrossed(now) ? [signal] : [];
+    return isCrossed(desired) && !isCrossed(current) ? [signal] : [];
   });
 }
 
@@ -149,6 +151,7 @@ export function computeRequest({ spec, status }: Pod, resource: Resource): numbe
   const overhead = thousandthsOf(spec?.overhead?.[resource]);
   if (!ofPod) return ofContainers + overhead;
 
+  // A request for the entire pod replaces those of its containers.
   return thousandthsOf(below(status, 'allocatedResources', resource)) || ofPod + overhead;
 }
 
@@ -190,7 +193,8 @@ export function listFittingPods({ status }: Node, pods: readonly Pod[]): readonl
 }
 
 /**
- * @param pods those that run on the node now.
+ * The resources that will no longer suffice for all pods of a node with these settings.
+ * @param pods those that run on the node now
  * @param added the manifests of static pods that will start there
  */
 export function findShortages(

@@ -57,12 +57,13 @@ export function checkKubeletFields(parent: KubeletField, minor: number, path: Pa
   const found = Object.entries(value).flatMap(([name, inner]) => {
     const here = [...path, name];
     const field = parent.children.get(name);
+    // `addedIn` is only set for a field that this version does not have yet.
     if (!field || field.addedIn)
       return [{ ...at(here, reportUnknownField(parent, minor, name, field)), isUnknown: true }];
     // null means the default, as for all Go fields
     if (inner === null || (field.isRequired && isUnset(inner))) return [];
 
-    // kubeadm writes unset durations as 0s
+    // `0s` gets no warning, because kubeadm writes it for every duration that is not set.
     const hasNoEffect = (NO_EFFECT_SINCE.get(field.path) ?? Infinity) <= minor && inner !== '0s';
     const warnings = hasNoEffect ? [at(here, warning(`"${name}" is deprecated and does nothing in 1.${minor}`))] : [];
     return [...warnings, ...checkField(field, minor, here, inner)];
@@ -298,6 +299,7 @@ const percentOf = (value: string) => {
   const percent = value.endsWith('%') ? (parseGoFloat(value.replace(/%+$/, '')) ?? -1) : -1;
   return percent < 0 ? Number.NaN : percent;
 };
+/** Positive, zero or negative, like the quantity. An invalid quantity counts as negative. */
 const sign = (value: string) => compareQuantities(value, 0) ?? -1;
 
 /** Formats a value for messages. */

@@ -41,6 +41,7 @@ function withField(map: JsonMap, [key = '', ...rest]: readonly string[], value: 
   return withEntries(map, { [key]: merged });
 }
 
+/** Converts the values of a flag to a value of its field, which has this `type`. Undefined for maps of other types. */
 function readValue({ name, takes }: FlagFacts, type: string, values: readonly string[]): Json | undefined {
   const last = values.at(-1) ?? '';
   const parts = (separator: string) => values.flatMap((value) => value.split(separator)).filter((part) => part.trim());

@@ -45,7 +45,10 @@ export const CGROUP_SETTINGS: readonly StateSetting[] = [
 
 const REJECTS_STATE = 'the kubelet would reject its record of assigned CPUs or memory, and fail to start';
 
-/** kubernetes.io/docs/tasks/administer-cluster/cpu-management-policies, "Changing the CPU Manager Policy". */
+/**
+ * The CPU and memory managers. Each has a state `file`, a policy setting, and `options` that matter unless the policy is `none`
+ * (kubernetes.io/docs/tasks/administer-cluster/cpu-management-policies, "Changing the CPU Manager Policy").
+ */
 export const MANAGERS = [
   {
     file: 'cpu_manager_state',
@@ -110,13 +113,13 @@ export function readSetting(setup: KubeletSetup, setting: StateSetting): string 
  * @param recordedPolicy returns the policy in a manager's state file, or ''. It takes precedence over the current settings
  */
 export function listStateChanges(
-  now: KubeletSetup,
+  current: KubeletSetup,
   desired: KubeletSetup,
   recordedPolicy: (file: string) => string = () => '',
 ): readonly StateSetting[] {
-  if (!now.kubelet || !desired.kubelet) return [];
-  const before = { ...now, kubeletFlags: now.kubeletFlags ?? desired.kubeletFlags };
-  const after = { ...desired, kubeletFlags: desired.kubeletFlags ?? now.kubeletFlags };
+  if (!current.kubelet || !desired.kubelet) return [];
+  const before = { ...current, kubeletFlags: current.kubeletFlags ?? desired.kubeletFlags };
+  const after = { ...desired, kubeletFlags: desired.kubeletFlags ?? current.kubeletFlags };
 
   const changedManagers = MANAGERS.filter((manager) => {
     const policy = recordedPolicy(manager.file).toLowerCase() || readSetting(before, manager);

@@ -33,12 +33,13 @@ function hasOption(settings: KubeletSettings, name: string): boolean {
 }
 
 /** The old and the new number of reserved CPUs, if this change can contradict the state file. */
-export function findReservationChange(now: KubeletSettings, desired: KubeletSettings) {
-  const from = countChosenCpus(now);
+export function findReservationChange(current: KubeletSettings, desired: KubeletSettings) {
+  const from = countChosenCpus(current);
   const to = countChosenCpus(desired);
   if (!from || !to || from === to) return undefined;
 
-  // only with this option, the state file leaves the reserved CPUs out
+  // With this option, the state file leaves the reserved CPUs out, so any new number contradicts it. Without it, only additional
+  // reserved CPUs can, because a pod may already have one of them.
   const isStrict = hasOption(desired, 'strict-cpu-reservation');
   return isStrict || to > from ? { from, to, isStrict } : undefined;
 }
@@ -50,6 +51,7 @@ export function findReservationChange(now: KubeletSettings, desired: KubeletSett
 function predictReservedCpus(settings: KubeletSettings, count: number, layout: CpuLayout | undefined) {
   if (!layout || hasOption(settings, 'distribute-cpus-across-cores')) return undefined;
 
+  // The first core starts at CPU 0, so the numbers of its threads are also the offsets of the threads of every other core.
   const threads = parseCpuList(layout.firstCore);
   const inOrder = new Set<number>();
   for (const cpu of parseCpuList(layout.firstNumaNode)) {
@@ -64,12 +66,12 @@ function predictReservedCpus(settings: KubeletSettings, count: number, layout: C
  * @param state the content of cpu_manager_state; undefined if it is missing or unknown
  */
 export function rejectsCpuState(
-  now: KubeletSettings,
+  current: KubeletSettings,
   desired: KubeletSettings,
   state: Json | undefined,
   layout: CpuLayout | undefined,
 ): boolean {
-  const change = findReservationChange(now, desired);
+  const change = findReservationChange(current, desired);
   const sharedCpus = textAt(state, 'defaultCpuSet');
   if (!change || !sharedCpus) return false;
   if (change.isStrict) return true;
@@ -79,5 +81,6 @@ export function rejectsCpuState(
     .flatMap((containers) => Object.values(textsAt(containers)))
     .flatMap(parseCpuList);
   const reserved = predictReservedCpus(desired, change.to, layout);
+  // If the kubelet's choice is unknown, any CPU that a pod has for itself may become a reserved one.
   return assigned.some((cpu) => !reserved || reserved.includes(cpu));
 }

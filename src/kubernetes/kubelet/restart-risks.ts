@@ -4,11 +4,14 @@ import { hasStricterTopology, listRemovedSysctls, TOPOLOGY_HARM } from './admiss
 import { asSettings, type KubeletSetup } from './pod-state.ts';
 import { findReservationChange } from './reserved-cpus.ts';
 
+/** Describes how a kubelet restart with new settings may stop running pods, or keep the kubelet from starting. */
+
 interface KubeletChange {
   readonly node: string;
-  /** Undefined if its files are unknown. */
+  /** The current settings; undefined if the node's files are unknown. */
   readonly now: KubeletSetup | undefined;
   readonly wanted: KubeletSetup;
+  /** The change will reach this node. Other nodes get no warnings. */
   readonly isChosen: boolean;
 }
 

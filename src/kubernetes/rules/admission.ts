@@ -9,7 +9,10 @@ import { checkKubeconfig, missing } from './kubeconfig.ts';
 import { type FieldCheck, nested, type Problems } from './rule.ts';
 import type { Settings } from './settings.ts';
 
-/** Rules for the AdmissionConfiguration of kube-apiserver, and for the configuration of each admission plugin in it. */
+/**
+ * Rules for the AdmissionConfiguration of kube-apiserver, and for the configuration of each admission plugin in it. A `Reading`
+ * (`documents.ts`) lists the kinds that a document may have, and a check for each field path; `[]` stands for each list item.
+ */
 
 /** The manifests in this directory are not checked. */
 const staticManifestsDir = text((path, settings) => {

@@ -32,7 +32,7 @@ const CONFIDENTIAL = [
 
 type Confidential = (typeof CONFIDENTIAL)[number];
 
-/** A request for a confidential resource. A text that no rule lists stands for all others. */
+/** A simulated request for a confidential resource. */
 interface AuditedRequest {
   readonly target: Confidential;
   readonly verb: string;
@@ -42,6 +42,7 @@ interface AuditedRequest {
   readonly name: string;
 }
 
+/** A user, group, namespace or name that no rule lists. In a simulated request, it stands for all values that are not listed. */
 const UNLISTED = '\0';
 
 /**
@@ -51,8 +52,8 @@ const UNLISTED = '\0';
 export function loggedCredentials(value: Json | undefined): readonly Violation[] {
   const rules = listAt(value);
   return rules.flatMap((rule, i) => {
-    const decides = (request: AuditedRequest) => rules.findIndex((each) => matches(each, request)) === i;
-    const logged = CONFIDENTIAL.filter((target) => requestsWithContent(rule, target).some(decides));
+    const isDecidedByRule = (request: AuditedRequest) => rules.findIndex((each) => matches(each, request)) === i;
+    const logged = CONFIDENTIAL.filter((target) => requestsWithContent(rule, target).some(isDecidedByRule));
     if (!logged.length) return [];
 
     const resources = logged.map(({ group, resource }) => `{group: "${group}", resources: [${resource}]}`);
@@ -60,6 +61,8 @@ export function loggedCredentials(value: Json | undefined): readonly Violation[]
     const hint = `put this rule before it: {level: Metadata, resources: [${resources.join(', ')}]}`;
     const found = violation([i], withHint(`writes ${contents} into the audit log`, hint));
     const namesSecrets = listAt(rule, 'resources').some((entry) => listAt(entry, 'resources').includes('secrets'));
+    // Logging Secrets through a rule that does not name them is probably a mistake, and is reported as an unsafe setting. All
+    // other cases are only warnings.
     const isAccident = !namesSecrets && logged.some(({ resource }) => resource === 'secrets');
     return isAccident ? { ...found, unsafeCode: 'secrets-in-audit-log' } : { ...found, isHarmless: true };
   });

@@ -46,7 +46,8 @@ const TOKEN =
 /** Operators with a value on both sides. */
 const BINARY = words('|| && == != < <= > >= in + - * / % ? : ,');
 const COMPARISONS = words('|| && == != < <= > >= in');
-const CLOSING: ReadonlyMap<string, string> = new Map(Object.entries({ '(': ')', '[': ']', '{': '}' }));
+/** The opening brackets, each with its closing bracket. */
+const OPENING_BRACKETS: ReadonlyMap<string, string> = new Map(Object.entries({ '(': ')', '[': ']', '{': '}' }));
 const CLOSING_BRACKETS = words(') ] }');
 const NAME = /^(?:(?!(?:in|true|false|null)$)[A-Za-z_]\w*|`.*`)$/;
 
@@ -72,12 +73,12 @@ function syntaxProblem(tokens: readonly string[]): ValueProblem {
   const expectedClosings: string[] = [];
   let needsValue = true;
   for (const [i, token] of tokens.entries()) {
-    const closing = CLOSING.get(token);
+    const closing = OPENING_BRACKETS.get(token);
     if (closing) expectedClosings.push(closing);
     const isMismatched = CLOSING_BRACKETS.has(token) && expectedClosings.pop() !== token;
     if (isMismatched || !isAllowedAt(tokens, i, needsValue)) return `unexpected ${quote(token)}`;
 
-    if (token !== '!') needsValue = CLOSING.has(token) || token === '.' || BINARY.has(token);
+    if (token !== '!') needsValue = OPENING_BRACKETS.has(token) || token === '.' || BINARY.has(token);
   }
   return (needsValue || expectedClosings.length > 0) && 'it is incomplete';
 }
@@ -88,9 +89,9 @@ function isAllowedAt(tokens: readonly string[], i: number, needsValue: boolean):
   const token = tokens[i] ?? '';
   const after = tokens[i + 1] ?? '';
 
-  if (CLOSING.has(token)) return true;
+  if (OPENING_BRACKETS.has(token)) return true;
   // an empty list, or a comma after the last item
-  if (CLOSING_BRACKETS.has(token)) return !needsValue || CLOSING.has(before) || before === ',';
+  if (CLOSING_BRACKETS.has(token)) return !needsValue || OPENING_BRACKETS.has(before) || before === ',';
   if (token === '.') return NAME.test(after) || after === '?';
   if (marksOptional(tokens, i)) return true;
   // either a sign or a subtraction
@@ -110,7 +111,7 @@ function separatorProblem(tokens: readonly string[]): ValueProblem {
   const outer: { bracket: string; separators: string }[] = [];
   let level = { bracket: '', separators: '' };
   for (const [i, token] of tokens.entries()) {
-    if (CLOSING.has(token)) {
+    if (OPENING_BRACKETS.has(token)) {
       outer.push(level);
       level = { bracket: token, separators: '' };
     } else if (CLOSING_BRACKETS.has(token)) {
@@ -125,12 +126,13 @@ function separatorProblem(tokens: readonly string[]): ValueProblem {
 }
 
 /** Whether a token before a closing bracket ends an item. */
-const needsComma = (last = ''): boolean => last !== ',' && !CLOSING.has(last);
+const needsComma = (last = ''): boolean => last !== ',' && !OPENING_BRACKETS.has(last);
 
 /** @param separators all `?`, `:` and `,` directly within the bracket, with a comma after each item */
 function levelProblem(bracket: string, separators: string): ValueProblem {
   if (separators.includes('??')) return 'a conditional between "?" and ":" needs parentheses';
 
+  // Without the complete conditionals, only commas may remain. In a map, each entry leaves `:,`.
   const rest = separators.replaceAll('?:', '');
   if (rest.includes('?')) return 'a conditional has no ":" with the value for false';
   if (bracket === '{') return !/^(?::,)*$/.test(rest) && 'each entry of a map needs a key, ":" and a value';
@@ -138,7 +140,10 @@ function levelProblem(bracket: string, separators: string): ValueProblem {
   return bracket === '' && rest !== '' && 'unexpected ","';
 }
 
-/** The type of the value before a dot, `any` for claims, whose types are only known when the expression is evaluated. */
+/**
+ * The type of the value before the dot at this index: a key of `FIELDS`, `claims`, `extra`, `list` or `string`. It is `any` for
+ * a claim, whose type is only known when the expression is evaluated, and undefined if it cannot be determined.
+ */
 function typeBefore(tokens: readonly string[], dot: number, variable: Variable): string | undefined {
   const name = tokens[dot - 1] === '?' ? '' : (tokens[dot - 1] ?? '');
   const previousDot = tokens[dot - 2] === '?' ? dot - 3 : dot - 2;
@@ -201,7 +206,10 @@ function fieldProblem(name: string, owner: string, type: string | undefined, var
   return withHint(`field ${quote(name)} does not exist`, `use ${oneOf([...fields])}`);
 }
 
-/** False if the expression is a field, a claim or the result of a function with another type. */
+/**
+ * False only if the expression certainly returns no boolean: it is a literal, a field or claim without a comparison, a call of
+ * `size`, or an unwrapped claim.
+ */
 function canBeBool(tokens: readonly string[], variable: Variable): boolean {
   const outer = outerTokens(tokens);
   const [first = ''] = outer;
@@ -226,7 +234,7 @@ function outerTokens(tokens: readonly string[]): readonly string[] {
   for (const token of tokens) {
     if (CLOSING_BRACKETS.has(token)) depth--;
     if (depth === 0) outer.push(token);
-    if (CLOSING.has(token)) depth++;
+    if (OPENING_BRACKETS.has(token)) depth++;
   }
   return outer;
 }

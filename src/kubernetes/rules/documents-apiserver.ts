@@ -195,7 +195,7 @@ const keySize = (...sizes: readonly number[]) =>
 /** Normalizes to `resource.group`. The core group has no name: `secrets` → `secrets.`. */
 const withGroupDot = (resource: string) => (resource.includes('.') ? resource : `${resource}.`);
 const groupOf = (resource: string) => withGroupDot(resource).replace(/^[^.]*\./, '');
-/** Whether a resource is also encrypted by an entry for all resources of its group, or of all groups. */
+/** Whether `wildcard` selects this resource: `*.*` selects all, and `*.GROUP` those of its group. */
 const covers = (wildcard: string, resource: string) =>
   wildcard !== resource && (wildcard === '*.*' || wildcard === `*.${groupOf(resource)}`);
 
@@ -213,7 +213,12 @@ const resourceProblem = (resource: string, done: 'encrypted' | 'compressed'): Va
   return group === '*' && resource !== '*.*' && withHint(`${shown} is in several groups`, 'write one group');
 };
 
-/** Resources that an earlier or wider entry already encrypts (encryptionconfig/config.go, getTransformerOverridesAndKMSPluginProbes). */
+/**
+ * Reports resources that an earlier or wider entry already covers (encryptionconfig/config.go,
+ * getTransformerOverridesAndKMSPluginProbes).
+ * @param list the field with the entries
+ * @param neverCovered a resource that wildcards do not select
+ */
 const coveredResources =
   (list: string, neverCovered?: string): FieldCheck =>
   (_, __, root) => {
@@ -222,6 +227,8 @@ const coveredResources =
       const other = all.find((each, j) => {
         if (withGroupDot(name) === neverCovered) return false;
 
+        // `at[1]` is the index of the entry. A wildcard covers the resources of its own entry, and those of later entries. The
+        // same wildcard in a later entry is covered too.
         const isSameEntry = each.at[1] === at[1];
         if (covers(each.name, name)) return isSameEntry || j < i;
         return !isSameEntry && j < i && each.name === name && name.startsWith('*');
@@ -273,6 +280,7 @@ const ENCRYPTION: FieldChecks = {
       return kms['cachesize'] === 0 && withHint('has cachesize: 0', 'remove it');
     }
 
+    // The remaining rules are for KMS v2.
     if (textAt(kms, 'name').includes(':'))
       return withHint(`has the name ${quote(textAt(kms, 'name'))}`, 'use one without a colon');
     return (

@@ -15,7 +15,7 @@ import type { KnownFile, Settings } from './settings.ts';
  * its fields.
  */
 
-/** How a program reads a document. */
+/** How a program reads a document: which kinds it accepts, how strictly it parses them, and which rules it applies. */
 export interface Reading {
   /** Kinds that it accepts, as in data/documents.json. Equal names in different groups are written with the group. */
   readonly kinds: readonly string[];
@@ -100,9 +100,10 @@ export function readDocument(text: string): Json | undefined {
   return 'data' in read ? read.data : undefined;
 }
 
-/** Checks a file in its own format. */
+/** Checks a file as a document. It may be known as text, only as parsed `data`, or not at all; then nothing is reported. */
 export function checkFile(reading: Reading, file: KnownFile, settings: Settings): readonly Violation[] {
   const { is, text } = file;
+  // A certificate, key or directory cannot be a document.
   if (is !== 'other') return [violation([], withHint(`is a ${is}`, `use a file with kind: ${reading.kinds[0]}`))];
   if (text === undefined) return file.data === undefined ? [] : checkData(reading, file.data, settings);
 

@@ -21,7 +21,10 @@ import {
 import type { Settings } from './settings.ts';
 import { http2Problem } from './shared.ts';
 
-/** The flag values with which etcd does not start, or does harm. `rule.ts` describes the form of the table. */
+/**
+ * The flag values with which etcd does not start, or does harm. `rule.ts` describes the form of the table. In these rules,
+ * `settings.minor` is the minor version of etcd (6 for 3.6), and `settings.controlPlane` the number of control-plane nodes.
+ */
 
 const VALIDATE = 'server/embed/config.go, Validate';
 const LISTENER = 'client/pkg/transport/listener.go';
@@ -141,7 +144,7 @@ export const ETCD_RULES: FlagRules = {
     },
     'log-rotation-config-json': (text, settings, flag) => {
       if (!settings.isOn('enable-log-rotation') || !settings.has(flag)) return undefined;
-      const problem = rotationProblem(text);
+      const problem = logRotationProblem(text);
       return problem && withHint(problem, 'write it like {"maxsize": 100, "maxbackups": 5}');
     },
     'log-level': (level, { minor }) =>
@@ -275,7 +278,7 @@ function outputsOf(settings: Settings): readonly string[] {
   return [...new Set(settings.text('log-outputs', 'default').split(','))];
 }
 
-function rotationProblem(text: string): string | undefined {
+function logRotationProblem(text: string): string | undefined {
   let config: Json;
   try {
     config = JSON.parse(text);

@@ -34,6 +34,7 @@ const CONTROL_PLANE = 'pkg/controlplane/apiserver/options/validation.go, Validat
 const OIDC = `oidc-issuer-url oidc-client-id oidc-ca-file oidc-username-claim oidc-username-prefix oidc-groups-claim
   oidc-groups-prefix oidc-signing-algs oidc-required-claim`;
 
+/** The modes of --authorization-mode; none if --authorization-config replaces that flag. */
 const modesOf = (settings: Settings) =>
   settings.text('authorization-config') ? [] : settings.list('authorization-mode');
 
@@ -52,7 +53,9 @@ const alwaysAllow: FlagCheck = (_, settings, flag) => {
   return { at: [], message, namesFlag: isSet, isHarmless: settings.has('authentication-config') };
 };
 
-/** The file that a mode needs, and that is not allowed without it. */
+/**
+ * Checks the flag with the file of an authorization mode: the mode needs the file, and the file is not allowed without the mode.
+ */
 const fileOfMode =
   (mode: string): FlagCheck =>
   (path, settings, flag) => {
@@ -70,7 +73,7 @@ const webhookVersion =
     !['', 'v1', 'v1beta1'].includes(version) &&
     withHint('is not a supported version', 'write v1');
 
-/** The flags of an audit backend, which the program checks only if it is used. */
+/** Runs a check of an audit flag only if its backend (log or webhook) is configured, as the program does. */
 const ifAudited =
   (check: FlagCheck): FlagCheck =>
   (value, settings, flag) =>
@@ -124,8 +127,10 @@ const leadershipTimes: FlagCheck = (_, settings) => {
   return [compare(lease, renew), compare(renew, retry)];
 };
 
-/** pkg/apis/core/validation/validation.go, ValidateEndpointIP. */
-const NO_ENDPOINTS = {
+/**
+ * The IPv4 and IPv6 ranges that cannot be endpoints of a Service (pkg/apis/core/validation/validation.go, ValidateEndpointIP).
+ */
+const INVALID_ENDPOINT_RANGES = {
   'a loopback address': '127.0.0.0/8,::1/128',
   'a link-local address': '169.254.0.0/16,fe80::/10',
   'a link-local multicast address': '224.0.0.0/24,ff02::/16',
@@ -135,12 +140,12 @@ const endpointAddress: FlagCheck = (value, settings) => {
   const address = canonicalAddress(value.trim());
   if (!address || settings.text('endpoint-reconciler-type') === 'none') return undefined;
 
-  // only the range of its own family, because the first check of an IPv6 address takes 10 ms
+  // Only the range of the address's family is checked, because the first check of an IPv6 address takes 10 ms.
   const isIn = (ranges: string) => {
     const [ofIPv4 = '', ofIPv6 = ''] = ranges.split(',');
     return cidrsIn(familyOf(address) === 4 ? ofIPv4 : ofIPv6).some((range) => contains(range, address));
   };
-  const [what] = Object.entries(NO_ENDPOINTS).find(([, ranges]) => isIn(ranges)) ?? [];
+  const [what] = Object.entries(INVALID_ENDPOINT_RANGES).find(([, ranges]) => isIn(ranges)) ?? [];
   return (
     what &&
     withHint(
@@ -411,6 +416,7 @@ export const API_SERVER_RULES: FlagRules = {
   },
   'cmd/kube-apiserver/app/options/validation.go, Validate': {
     'service-cluster-ip-range': (value, settings) => {
+      // The size limit does not apply if both of these gates are on. The type check of the flag reports invalid ranges.
       const ranges = parseCidrList(value);
       if ('error' in ranges || ['MultiCIDRServiceAllocator', 'DisableAllocatorDualWrite'].every(settings.gate))
         return undefined;

@@ -3,6 +3,8 @@ import { lacksDefaultProfile } from './disabled-work.ts';
 import { type FlagRules, REQUIRED, required, warns } from './rule.ts';
 import { clientBurst } from './shared.ts';
 
+/** The flag values with which kube-scheduler does not start, or does not work. `rule.ts` describes the form of the table. */
+
 /** The outer keys cite the place in the source of Kubernetes that has the rule. The inner keys are flag names, separated by spaces. */
 export const SCHEDULER_RULES: FlagRules = {
   [REQUIRED]: {

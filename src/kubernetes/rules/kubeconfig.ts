@@ -27,6 +27,11 @@ export function checkKubeconfig(path: string, settings: Settings, context = ''):
   return file ? checkFile(kubeconfigIn(dirname(path), context), file, settings) : [missing(path, settings)];
 }
 
+/**
+ * How a program reads a kubeconfig.
+ * @param directory where its relative paths start
+ * @param context the context to check; the current one by default
+ */
 export const kubeconfigIn = (directory: string, context = ''): Reading => ({
   kinds: ['Config'],
   isLenient: true,
@@ -137,8 +142,8 @@ function execProblems(exec: Json | undefined): readonly ValueProblem[] {
 
   const version = textAt(exec, 'apiVersion');
   const mode = textAt(exec, 'interactiveMode');
-  const isOld = /v1(?:alpha|beta)1$/.test(version);
-  const isValidMode = ['Never', 'IfAvailable', 'Always'].includes(mode) || (isOld && mode === '');
+  const isBeforeV1 = /v1(?:alpha|beta)1$/.test(version);
+  const isValidMode = ['Never', 'IfAvailable', 'Always'].includes(mode) || (isBeforeV1 && mode === '');
   return [
     !textAt(exec, 'command') && 'has exec without command',
     !version && withHint('has exec without apiVersion', 'write client.authentication.k8s.io/v1'),

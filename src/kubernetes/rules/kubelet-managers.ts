@@ -13,7 +13,9 @@ import type { Settings } from './settings.ts';
  * table.
  */
 
-/** Options of the static CPU manager policy, and the first minor versions in which they are beta and stable. */
+/**
+ * Options of the static CPU manager policy, with the first minor versions in which they are beta and stable (Infinity: not yet).
+ */
 const CPU_OPTIONS: Readonly<Record<string, readonly [beta: number, stable: number]>> = {
   'full-pcpus-only': [23, 33],
   'distribute-cpus-across-numa': [33, Infinity],
@@ -33,7 +35,7 @@ const CPU_CONFLICTS = [
 
 type OptionCheck = (value: string) => ValueProblem;
 
-const isBoolean: OptionCheck = (value) =>
+const booleanProblem: OptionCheck = (value) =>
   parseGoBool(value) === undefined && `${quote(value)} is not "true" or "false"`;
 
 const NUMA_STRATEGIES = ['none', 'most-allocated', 'least-allocated'];
@@ -48,7 +50,7 @@ interface TopologyOption {
 const ALPHA_IN_38 = { since: 38, gate: () => 'TopologyManagerPolicyAlphaOptions' };
 
 const TOPOLOGY_OPTIONS: Readonly<Record<string, TopologyOption>> = {
-  'prefer-closest-numa-nodes': { check: isBoolean },
+  'prefer-closest-numa-nodes': { check: booleanProblem },
   'max-allowable-numa-nodes': {
     check: (value) =>
       !(/^\+?\d+$/.test(value) && Number(value) >= 8) && `${quote(value)} is not a number of at least 8`,
@@ -107,7 +109,7 @@ function cpuOptionViolations(
     const alignsBySocket = name === 'align-by-socket' && enabled.includes(name);
 
     const problems = [
-      unknownOption(Object.keys(CPU_OPTIONS), name) || isBoolean(optionValue),
+      unknownOption(Object.keys(CPU_OPTIONS), name) || booleanProblem(optionValue),
       settings.minor < stable && !settings.gate(gate) && `needs the feature gate ${gate}`,
       conflict && withHint(`cannot be combined with ${conflict[1]}`, 'remove one of them'),
       alignsBySocket &&
@@ -178,7 +180,10 @@ function reservationViolations(config: JsonMap): readonly Violation[] {
   });
 }
 
-/** The reservations of all NUMA nodes must add up to the memory that pods cannot use. */
+/**
+ * With the static memory manager, the reservations of all NUMA nodes must add up to the memory that pods cannot use:
+ * kubeReserved, systemReserved and the hard eviction threshold.
+ */
 function memoryManagerViolation(settings: Settings, config: JsonMap): Violation | undefined {
   if (textAt(config, 'memoryManagerPolicy') !== 'Static') return undefined;
 
@@ -203,7 +208,10 @@ function memoryManagerViolation(settings: Settings, config: JsonMap): Violation 
   );
 }
 
-/** The same for each size of huge pages, which kubeReserved and systemReserved can contain since 1.38. */
+/**
+ * For each size of huge pages, `reservedMemory` must add up to the amount in kubeReserved and systemReserved. These can only
+ * contain huge pages since 1.38.
+ */
 function hugePageViolation({ minor }: Settings, config: JsonMap): Violation | undefined {
   const all = reservationsIn(config);
   const totals = ['kubeReserved', 'systemReserved'].map((field) => textsAt(config, field));

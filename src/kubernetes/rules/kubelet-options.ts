@@ -10,7 +10,7 @@ import { clientBurst } from './shared.ts';
 
 /** The flag values with which the kubelet does not start. `rule.ts` describes the form of the table. */
 
-/** Rejects a flag that is empty or 0. Only in the kubelet's configuration file do these values mean the default. */
+/** Rejects a flag that is empty or 0, also with a unit (`0s`). These values mean the default only in the configuration file. */
 const notEmpty = (value: string, settings: Settings, flag: string) =>
   settings.has(flag) &&
   /^(|0[a-z\u00b5]*)$/.test(value) &&

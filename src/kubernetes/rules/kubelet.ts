@@ -33,7 +33,7 @@ const gated =
     return withHint(`needs the feature gate ${gate}`, `set featureGates: {${gate}: true}, or remove it`);
   };
 
-/** Values of a field that 1.38 has added behind a feature gate. */
+/** Like `gated`, if only certain values of a field need the gate. The rule exists since 1.38, which has added these values. */
 const gatedWords =
   (gate: string, ...words: readonly string[]): FieldCheck =>
   (value, settings, config) =>
@@ -47,7 +47,7 @@ function isUnsetOrEqual(value: Json | undefined, other: Json): boolean {
   return duration !== undefined && duration === parseDuration(String(other));
 }
 
-/** In milliseconds; 0 means the default. */
+/** The duration in a field, in milliseconds. If it is unset or 0, the kubelet uses its default, `otherwise`. */
 const durationAt = (config: JsonMap, field: string, otherwise = '0s') =>
   parseDuration(textAt(config, field)) || (parseDuration(otherwise) ?? 0);
 
@@ -150,7 +150,7 @@ export const KUBELET_FIELDS: FieldRules = {
     memoryThrottlingFactor: [
       (factor) =>
         !(Number(factor ?? 0.9) > 0 && Number(factor ?? 0.9) <= 1) && `${factor} must be greater than 0 and at most 1`,
-      // 0.9 was the default before
+      // before 1.37, 0.9 was the default, so that value needs no gate
       gated('MemoryQoS', 0.9, 37),
     ],
     podLogsDir: text(
@@ -254,6 +254,7 @@ function atLeastOneSecond(period: Json | undefined, settings: Settings): ValuePr
 
 function enforcementProblems(value: Json | undefined, _: Settings, config: JsonMap): Problems {
   const levels = isList(value) ? value.map(String) : ['pods'];
+  // `levels` are the cgroups on which the kubelet enforces limits, such as `pods` or `kube-reserved`.
   const isLimited = levels.some((level) => level !== 'none');
   return [
     isLimited && levels.includes('none') && 'cannot combine "none" with other values',
@@ -279,7 +280,7 @@ function tlsViolations(_: Json | undefined, settings: Settings, config: JsonMap)
   const ca = textAt(config, ...caField);
 
   const hasPair = !isOn(config, 'serverTLSBootstrap', false) && certificate !== '' && key !== '';
-  const serves = isOn(config, 'enableServer', true);
+  const hasServer = isOn(config, 'enableServer', true);
   const hasOnlyOne = Boolean(certificate) !== Boolean(key);
 
   const at = (field: readonly string[], problem: ValueProblem) => problem && violation(field, problem);
@@ -290,7 +291,7 @@ function tlsViolations(_: Json | undefined, settings: Settings, config: JsonMap)
     at(caField, ca !== '' && contentProblem(settings, ca, 'certificate')),
     at(['tlsPrivateKeyFile'], hasPair && keyPairProblem(settings, certificate, key)),
     // since 1.36, the kubelet starts, but has no certificate
-    serves &&
+    hasServer &&
       hasOnlyOne && {
         ...atFirstSetField(
           config,
@@ -301,13 +302,13 @@ function tlsViolations(_: Json | undefined, settings: Settings, config: JsonMap)
       },
     at(
       ['tlsCipherSuites'],
-      serves && http2Problem(listAt(config, 'tlsCipherSuites').map(String), textAt(config, 'tlsMinVersion')),
+      hasServer && http2Problem(listAt(config, 'tlsCipherSuites').map(String), textAt(config, 'tlsMinVersion')),
     ),
   ];
 }
 
 const IMAGE = /^(?:[A-Za-z0-9.[\]:-]+\/)?[a-z0-9]+(?:[._-]+[a-z0-9]+)*(?:\/[a-z0-9]+(?:[._-]+[a-z0-9]+)*)*$/;
-/** Before 1.36, names must be complete (reference.ParseNormalizedNamed). */
+/** Matches an image name with its registry, as the kubelet requires it before 1.36 (reference.ParseNormalizedNamed). */
 const COMPLETE = /^(?!(?:index\.)?docker\.io\/[^/]+$|index\.docker\.io\/)(?:[^/]*[.:][^/]*|localhost)\//;
 
 function allowlistViolations(list: Json | undefined, settings: Settings, config: JsonMap): ValueProblem | Problems {

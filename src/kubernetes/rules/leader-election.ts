@@ -5,7 +5,9 @@ import { parseDuration } from '../values/duration.ts';
 import { atFlag, type FlagRules } from './rule.ts';
 import type { Settings } from './settings.ts';
 
-/** Flag → field in the configuration file of kube-scheduler, and the default. */
+/** Rules for the leader election of kube-controller-manager and kube-scheduler. */
+
+/** Each duration: its flag, its field in the configuration file of kube-scheduler, and its default. */
 const TIMES = [
   ['leader-elect-lease-duration', 'leaseDuration', '15s'],
   ['leader-elect-renew-deadline', 'renewDeadline', '10s'],
@@ -47,6 +49,7 @@ function checkLeaderElection(_: string, settings: Settings) {
     lock === 'leases' ? timesProblem(settings) : withHint(`the resource lock ${lock} is not supported`, 'write leases');
   if (!problem) return undefined;
 
+  // The problem is reported at the first of these flags that is set.
   const flag = [...FLAGS, 'config'].find((name) => settings.has(name)) ?? 'leader-elect';
   return atFlag(flag, problem);
 }

@@ -46,6 +46,7 @@ export function keyPairProblem(settings: Settings, certificate: string, key: str
   return withHint(`${key} is not the private key of ${certificate}`, 'use files that belong together');
 }
 
+/** False only if they certainly do not belong together. Generated files are compared by `pair`, and the user's by their text. */
 function mayBePair(certificate: KnownFile | undefined, key: KnownFile | undefined): boolean {
   if (certificate?.pair !== undefined && key?.pair !== undefined) return certificate.pair === key.pair;
   if (certificate?.text === undefined || key?.text === undefined) return true;

@@ -62,6 +62,10 @@ export interface RuleDiagnostic extends Diagnostic, Pick<Violation, 'unsafeCode'
   readonly inFile?: Path;
 }
 
+/**
+ * Two kinds of violations are only warnings here, because later code decides on them: unsafe settings, which the cluster file
+ * can accept, and references to something that may exist on the node (`dependsOnNode`).
+ */
 const diagnosticOf = ({ at, isHarmless, namesFlag, ...violation }: Violation): Diagnostic => ({
   ...violation,
   severity: isHarmless || violation.unsafeCode || violation.dependsOnNode ? 'warning' : 'error',

@@ -94,7 +94,10 @@ function pluginProblem(name: string, point: string, minor: number): ValueProblem
   return !isSupported && withHint('does not support this extension point', `it supports ${points.join(', ')}`);
 }
 
-/** @param name the default plugin of this extension point */
+/**
+ * Reports an extension point that needs a plugin, if its default plugin is disabled and no other one is enabled.
+ * @param name the default plugin of this extension point
+ */
 function checkRequiredPoint(plugins: Json, point: string, name: string) {
   const isDisabledAt = (where: string) =>
     namesIn(plugins, where, 'disabled').some((each) => each === '*' || each === name);
@@ -112,7 +115,7 @@ const queueSort = (profile: Json | undefined) =>
   ['enabled', 'disabled'].map((state) => listAt(profile, 'plugins', 'queueSort', state));
 
 /** Utilization in increasing order (validation_pluginargs.go, validateFunctionShape). */
-const isIncreasing: FieldCheck = (shape) =>
+const increasingUtilization: FieldCheck = (shape) =>
   isList(shape) &&
   shape.some((point, i) => i > 0 && numberAt(shape[i - 1], 'utilization') >= numberAt(point, 'utilization')) &&
   'is not in increasing order of utilization';
@@ -144,7 +147,7 @@ const ARGS: Readonly<Record<string, FieldChecks>> = {
       (group) => isQualifiedName(group) && !group.includes('/'),
       'the group of a resource, such as example.com',
     ),
-    'scoringStrategy.requestedToCapacityRatio.shape': isIncreasing,
+    'scoringStrategy.requestedToCapacityRatio.shape': increasingUtilization,
     scoringStrategy: (strategy, { minor }) => {
       const isRatio = textAt(strategy, 'type') === 'RequestedToCapacityRatio';
       if (!isMap(strategy) || isRatio === isMap(strategy['requestedToCapacityRatio'])) return undefined;
@@ -169,7 +172,7 @@ const ARGS: Readonly<Record<string, FieldChecks>> = {
       return isRepeated && 'has the same topologyKey and whenUnsatisfiable as an earlier one';
     },
   },
-  VolumeBindingArgs: { shape: [isIncreasing, gated('StorageCapacityScoring')] },
+  VolumeBindingArgs: { shape: [increasingUtilization, gated('StorageCapacityScoring')] },
 };
 
 /** component-helpers/scheduling/corev1/nodeaffinity, newNodeSelectorTerm. */

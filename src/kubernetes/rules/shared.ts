@@ -28,6 +28,7 @@ const ifServing =
   (value, settings, flag) =>
     settings.number('secure-port', 1) > 0 && check(value, settings, flag);
 
+/** Checks a flag with a version to emulate: it must be one minor version, not newer than `highest` and not too old. */
 const minorVersionUpTo =
   (highest: (settings: Settings) => number): FlagCheck =>
   (_, settings, flag) => {
@@ -45,6 +46,7 @@ const minorVersionUpTo =
     });
   };
 
+/** The minor version that the process emulates; its own if it emulates none. */
 export const emulatedBy = (settings: Settings) => emulatedMinor(settings.list('emulated-version')[0]) ?? settings.minor;
 
 export const previousMinor = (value: string, { minor }: Settings): ValueProblem =>

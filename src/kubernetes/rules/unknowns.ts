@@ -27,7 +27,7 @@ const ROWS: Readonly<Partial<Record<Component, readonly Row[]>>> = {
 /** Rules that list the dependencies that cannot be checked offline. Their findings are notes, not problems. */
 export const unknownsOf = (component: Component): readonly FlagRules[] => [...dependenciesOf(component), AUDIENCES];
 
-/** Only the running cluster shows whether this is a change. */
+/** Tokens of running pods stop working if the issuer is no longer among the audiences. Only the running cluster has them. */
 const AUDIENCES: FlagRules = {
   'pkg/kubeapiserver/options/authentication.go, ToAuthenticationConfig': {
     'api-audiences': (value, settings, flag) =>

@@ -98,7 +98,7 @@ export function parseCidrList(text: string): readonly Cidr[] | { readonly error:
   return out;
 }
 
-/** The networks of such a list; none if it is invalid. */
+/** The networks of a list that `parseCidrList` accepts; none if it is invalid. */
 export function cidrsIn(text: string): readonly Cidr[] {
   const parsed = parseCidrList(text);
   return 'error' in parsed ? [] : parsed;

@@ -76,6 +76,7 @@ function guessInText(text: string, key: string): readonly string[] {
     const name = words[i - 1] ?? key;
     // a bare word such as `busybox` counts only under the key `image`, and not in a sentence
     const isBare = name === 'image' && (words.length === 1 || new RegExp(`image: ["']?${word}["']?$`, 'm').test(text));
+    // A word counts if it has a registry and a version, or if it has a slash or colon and its key suggests an image.
     return COMPLETE.test(word) || isBare || (IMAGE_KEY.test(name) && /[/:]/.test(word));
   });
 }

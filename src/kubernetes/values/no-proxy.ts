@@ -17,6 +17,7 @@ function matches(host: string, entry: string): boolean {
   const range = entry.includes('/') && isAddress(host) ? parseCidr(entry) : undefined;
   if (range) return !('error' in range) && contains(range, host);
 
+  // Removes a leading `.` or `*.`, a port, and the brackets of an IPv6 address.
   const name = entry.replace(/^\*?\.|:\d+$|[[\]]/g, '');
   return name !== '' && (host === name || host.endsWith(`.${name}`));
 }

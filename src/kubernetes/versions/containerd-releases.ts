@@ -26,6 +26,8 @@ export function unsupportedContainerd(version: string, kubernetes: Minor, hasBun
     };
 
   const firstSupportedPatches = supportedWith(kubernetes.minor).flatMap((text) => releaseOf(text) ?? []);
+  // The minimum that applies is that of this minor version of containerd, or else of the next supported one. A release that is
+  // newer than all listed minor versions has no minimum.
   const required = firstSupportedPatches.find((first) => minorsBetween(release, first) >= 0);
   if (!required || !isOlder(release, required)) return undefined;
 
@@ -80,6 +82,7 @@ export function unsupportedMove(from: string, to: string): string | undefined {
   const isBetweenLongTerm = LONG_TERM.includes(current) && LONG_TERM.includes(target);
   if (target === following || isBetweenLongTerm || (current === '1.6' && target === '2.0')) return undefined;
 
+  // The advice names the next version to install: from an LTS version, the last LTS version before the target.
   const longTermStop = LONG_TERM.findLast((each) => each > current && each < target);
   const step = LONG_TERM.includes(current) && longTermStop ? longTermStop : following;
   return `containerd does not support an upgrade from ${current} to ${target}: set spec.packages.containerd.version to "${step}" first`;

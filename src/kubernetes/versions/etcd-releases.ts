@@ -42,8 +42,9 @@ export function etcdNeededBefore(next: Release): Release | undefined {
 }
 
 /**
- * The tags that all members must run in between, in order, when upgrading from one version to another: the newest patch of each
- * minor version in between, and of the current one if a member is too old for the next.
+ * The image tags that an upgrade must go through, in order. etcd cannot skip a minor version, so these are the newest patches of
+ * all minor versions in between. The newest patch of the current minor version comes first if `from` is too old for the next
+ * one.
  */
 export function etcdStopsBetween(from: Release, to: Release): readonly string[] {
   return ETCD_MINORS.map(newestEtcdTag).filter((tag) => {

@@ -19,6 +19,10 @@ export interface Program {
  */
 export type Histories = Readonly<Record<string, string | Readonly<Record<string, string | null>>>>;
 
+/**
+ * `there`: it exists in this version, and `is` is its type or state. `later`: a newer version adds it. `unknown`: no version has
+ * it.
+ */
 export type Availability =
   | { readonly kind: 'there'; readonly is: string }
   | { readonly kind: 'removed'; readonly in: string }

@@ -27,8 +27,8 @@ export const KNOWN_MINORS = Object.keys(VERSIONS.kubernetes).map(minorOf) as [nu
 export const DEFAULT_VERSION = newestVersion(minorOf(VERSIONS.default));
 
 /**
- * The version of a cluster that may already run, if nothing states it. Its minor version never changes: that would upgrade
- * each cluster whose file has no `kubernetesVersion`.
+ * The version for a cluster file without `kubernetesVersion`. Its minor version must never change: that would upgrade all such
+ * clusters.
  */
 export const UNSTATED_VERSION = newestVersion(36);
 

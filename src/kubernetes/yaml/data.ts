@@ -84,7 +84,10 @@ const isNonFinite = ({ value }: Scalar): boolean => typeof value === 'number' &&
 
 const isMergeKey = (key: Scalar): boolean => key.value === '<<' && key.type === Scalar.PLAIN;
 
-/** Records the keys that replace an earlier key of the same map. A key that overrides a merged one (`<<`) is not a duplicate. */
+/**
+ * Records the keys that replace an earlier key of the same map. A merge key (`<<`) counts if it brings in an earlier key again.
+ * A key that overrides a merged one does not count.
+ */
 function findDuplicates(map: YAMLMap<YamlNode, YamlNode>, duplicates: Map<YamlNode, string>): void {
   const seen = new Set<string>();
   for (const { key, value } of map.items) {

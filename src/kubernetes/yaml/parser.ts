@@ -85,6 +85,7 @@ class Parser {
     if (scanner.isAtDocumentEnd || isJsonStream) return { contents, ignored: undefined };
     if (isScalar(contents)) throw this.#unexpected(contents);
 
+    // Kubernetes ignores text after a complete map or list, so the rest of the document is skipped.
     const ignored = scanner.offset;
     while (!scanner.isAtDocumentEnd) scanner.take(/[^\n]*\n/y);
     return { contents, ignored };
@@ -98,6 +99,8 @@ class Parser {
 
     const isBlockScalar = scanner.char === '|' || scanner.char === '>';
     const column = this.#lineIndent();
+    // `column` is undefined if the value starts on its parent's line. On a later line, it must be indented more than the parent,
+    // except for a block scalar and for a list below a key. Otherwise the value is empty.
     const mayAlignWithParent = isBlockScalar || (parent.isMap && scanner.sees(DASH));
     const minimumColumn = mayAlignWithParent ? parent.indent : parent.indent + 1;
     if (scanner.isAtDocumentEnd || (column !== undefined && column < minimumColumn)) return empty(start);

@@ -1,6 +1,8 @@
 import { type ErrorCode, YAMLParseError } from 'yaml';
 import { asProblem, type Problem, problemText, withHint } from '../problem.ts';
 
+/** Reads the white space, comments and scalars of YAML text for `parser.ts`. */
+
 /** kubectl also splits a file at `---#`. */
 const DOCUMENT_MARKER = /(?<=^|\n)(?:---(?=[ \t\n#])|\.\.\.(?=[ \t\n]))/y;
 const BLANKS = /[ \t]*/y;
@@ -15,7 +17,7 @@ const DOUBLE_QUOTED_TEXT = /[^"\\ \t\n]*/y;
 const CODE_POINT = /x[\da-fA-F]{2}|u[\da-fA-F]{4}|U00(?:0[\da-fA-F]|10)[\da-fA-F]{4}/y;
 const BLOCK_HEADER = /[|>](?:[1-9][+-]?|[+-][1-9]?)?/y;
 
-/** The code of `#`. Those of white space are lower. */
+/** The character code of `#`. White space has lower codes, so a character with a higher code is never skipped. */
 const HASH = 0x23;
 
 const ESCAPES: Readonly<Record<string, string>> = {
@@ -102,7 +104,10 @@ export class Scanner {
     return new YamlSyntaxError(offset, code, asProblem(problem));
   }
 
-  /** @param parent the indentation that further lines must exceed; undefined in brackets, where any is allowed */
+  /**
+   * A text without quotes, which can continue on further lines.
+   * @param parent the indentation that further lines must exceed; undefined in brackets, where any is allowed
+   */
   plain(parent: number | undefined): string {
     let text = this.#plainLine(parent);
     for (;;) {
@@ -156,6 +161,7 @@ export class Scanner {
 
   #escape(): string {
     this.offset++;
+    // An escaped line break is dropped, but each empty line after it remains a line break.
     if (this.char === '\n') return '\n'.repeat(lineBreaks(this.take(WHITE_SPACE)) - 1);
 
     const code = this.take(CODE_POINT);
@@ -187,6 +193,7 @@ export class Scanner {
       : Math.max(this.#firstIndentation(), parent + 1, 1);
 
     const { text, gap } = this.#blockLines(indent, header.startsWith('>'));
+    // `+` keeps all line breaks at the end, `-` keeps none, and the default keeps one.
     if (header.includes('+')) return text + gap;
     return header.includes('-') || !text ? text : `${text}\n`;
   }

@@ -99,11 +99,12 @@ function updatedEntry(kind: Kind, old: Json, added: JsonMap): Json {
 
   const oldFields = below(old, kind);
   if (!isMap(oldFields)) return { name, [kind]: fields };
-  return { name, [kind]: kind === 'user' ? keptSecret(oldFields, fields) : keptFields(oldFields, fields) };
+  return { name, [kind]: kind === 'user' ? replaceCredentials(oldFields, fields) : mergeFields(oldFields, fields) };
 }
 
 /** Merges the new fields into the old ones, which keeps settings such as the namespace of a context and the proxy of a cluster. */
-function keptFields(old: JsonMap, fields: JsonMap): JsonMap {
+function mergeFields(old: JsonMap, fields: JsonMap): JsonMap {
+  // These two old settings would conflict with the new `certificate-authority-data`.
   const { 'certificate-authority': _caFile, 'insecure-skip-tls-verify': _insecure, ...kept } = old;
   // `tls-server-name` shows that the user connects through their own tunnel, so their server address is kept
   if (old['tls-server-name']) return { ...kept, ...fields, server: textAt(old, 'server') };
@@ -111,7 +112,7 @@ function keptFields(old: JsonMap, fields: JsonMap): JsonMap {
 }
 
 /** Replaces all credentials of a user. Only an OIDC client secret is kept, if the issuer and the client ID are unchanged. */
-function keptSecret(old: JsonMap, fields: JsonMap): JsonMap {
+function replaceCredentials(old: JsonMap, fields: JsonMap): JsonMap {
   const exec = below(fields, 'exec');
   if (!isMap(exec)) return fields;
 
@@ -185,6 +186,7 @@ const differences = (a: Json | undefined, b: Json | undefined): readonly string[
 /** Rejects the merge if it would replace an entry of another cluster: one that differs in both its server and its CA. */
 function rejectOtherCluster(file: string, present: JsonMap, added: JsonMap): void {
   const [ours] = entriesOf(added, 'cluster');
+  // A cluster entry belongs to another cluster if both its server and its CA differ from ours.
   const isOther = (name: string) => {
     const cluster = entryOf(present, 'cluster', name);
     return cluster !== undefined && differences(cluster, ours).length > 1;

@@ -35,7 +35,7 @@ import {
  * The index (rendered-index.ts) tells generated files from those that the user has added or edited.
  */
 
-/** Earlier settings of the control plane, which `user-data` compares with. */
+/** The file with the earlier settings of the control plane, which `user-data` compares with the current ones. */
 export const INSTALLED = '.installed.json';
 
 /** The folder with the scripts and lists for copying the files to the nodes. */
@@ -48,7 +48,7 @@ export interface DirectoryChange {
   readonly sensitive: boolean;
   readonly before?: Buffer;
   readonly after?: Buffer;
-  /** For a file that a clone lacks: what it had, without its secrets. Only for comparisons. */
+  /** If git ignores the file for its secrets, a clone lacks it. This is its last content without them, only for comparisons. */
   readonly recorded?: Buffer | undefined;
   /** The file was changed after it was rendered. */
   readonly edited: boolean;
@@ -90,7 +90,9 @@ export function readerOfRendered(root: string): (node: string, path: string) => 
   return (node, path) => asRendered(renderedFile(root, node, path), index[node + path]) ?? textIn(index, node + path);
 }
 
-/** The content with LF, if it was rendered so. */
+/**
+ * Undoes a conversion of line ends by git: returns the content with LF if that matches the recorded digest, or else unchanged.
+ */
 function asRendered(content: Buffer | undefined, digest: string | undefined): Buffer | undefined {
   const converted = content && withLf(content);
   return converted && converted !== content && sha256(converted) === digest ? converted : content;

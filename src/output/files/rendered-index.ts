@@ -16,21 +16,24 @@ export const INDEX = '.rendered.json';
 /** Path of a file (`cp1/etc/kubernetes/…`) → SHA-256 of its rendered content. The constants below describe the other keys. */
 export type Index = Readonly<Record<string, string>>;
 
-/** With the name of an API object, the key for its text. The colon prevents a clash with the name of a node. */
+/** Key prefix, followed by the name of an API object. The value is its text. The colon prevents a clash with a node's name. */
 export const OBJECT_PREFIX = 'api:';
-/** With the path of a file, the key for the number of its secret values; 0 if it has only other secrets. */
+/** Key prefix, followed by a file's path. The value is the number of its secret values; 0 if it has only other secrets. */
 export const SECRETS_PREFIX = 'secrets:';
-/** With a path on the nodes, the key for a file that has secrets, and keeps the mode 0644. */
+/** Key prefix, followed by a path on the nodes. It marks a file that has secrets, but keeps the mode 0644. */
 const OPEN_PREFIX = 'open:';
-/** With the path of a file that git ignores for its secrets, the key for its text without them. */
+/** Key prefix, followed by the path of a file that git ignores for its secrets. The value is its text without them. */
 export const TEXT_PREFIX = 'text:';
-/** The key for the digest of the input. */
+/** The key for the digest of the input from which the files were rendered. */
 const INPUT_KEY = 'input:';
 
 /** The digest of the input of the last complete run. Releases up to 0.4.0 recorded none. */
 export const recordedInput = (root: string): string | undefined => readIndex(root)[INPUT_KEY];
 
-/** After an edit of the input that changes no file: files that were rendered from the old input count as those of the new one. */
+/**
+ * Call this after an edit of the input that changes no rendered file. If the files were rendered from the `old` input, they are
+ * recorded as rendered from the new one.
+ */
 export async function replaceRecordedInput(root: string, old: string, input: string): Promise<void> {
   if (recordedInput(root) === old) await writeIndex(root, withRecords(readIndex(root), { input }));
 }
@@ -40,6 +43,7 @@ export const recordedDigests = (root: string): Index => readIndex(root);
 
 /** One digest for the files of the last run, and for its input, which has the secrets that `nodes/` may omit. Undefined without a record. */
 export function digestOfRendered(root: string): string | undefined {
+  // Only the keys of files have no colon in their first part.
   const files = Object.entries(readIndex(root)).filter(([key]) => key === INPUT_KEY || !nodeOf(key).includes(':'));
   return files.length ? sha256(files.map(String).sort().join('\n')) : undefined;
 }
@@ -49,7 +53,10 @@ export const recordedSecrets = (root: string) => secretsIn(readIndex(root));
 
 export const secretsIn = (index: Index) => (path: string) => Number(index[SECRETS_PREFIX + path]) || undefined;
 
-/** The paths on the nodes of files that were rendered without secrets (`plain`), or have kept their mode since then (`kept`). */
+/**
+ * The paths on the nodes of files that were rendered without secrets (`plain`), and of files that have secrets now, but have
+ * kept the mode 0644 (`kept`).
+ */
 export function recordedOpenFiles(root: string) {
   const index = readIndex(root);
   const keys = Object.keys(index);

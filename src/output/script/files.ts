@@ -43,14 +43,15 @@ export async function writeDeliveryFiles(directory: Source, fileSets: readonly N
   if (isEncrypted(join(workspace.dir, 'pki'))) return writeDeliveryTexts(root, sharedTexts(workspace));
 
   const texts = deliveryTexts(directory, fileSets);
-  // a run that only renews certificates may lack files that nodes/ has. It adds no paths, so existing lists remain valid
+  // A run that only renews certificates may have incomplete file sets. It adds no paths, so the existing list of a node is kept.
+  // If there is none, the list gets the files that exist in nodes/.
   if (config.context.onlyCertificates)
     for (const fileSet of fileSets) {
       const name = `${fileSet.node}.json`;
       texts.set(name, String(renderedFile(root, DELIVERY, name) ?? listOf(withContentsIn(root, fileSet))));
     }
-  const others = allNodes(config.cluster).map(({ name }) => name);
-  await writeDeliveryTexts(root, texts, new Set(others));
+  const nodeNames = allNodes(config.cluster).map(({ name }) => name);
+  await writeDeliveryTexts(root, texts, new Set(nodeNames));
 }
 
 /** @param kept nodes whose files stay, although they are not in `texts` */

@@ -28,6 +28,7 @@ export interface WorkInput extends WorkloadInput {
   readonly state: Pick<ClusterState, 'nodeClients' | 'readMachine'>;
 }
 
+/** The schedulers and controller managers of the connected nodes: the candidates in leader elections. */
 async function candidatesOf({ controlPlane, state }: WorkInput): Promise<readonly Candidate[]> {
   const found = controlPlane.map((node) => {
     const client = state.nodeClients.get(node.name);
@@ -36,7 +37,7 @@ async function candidatesOf({ controlPlane, state }: WorkInput): Promise<readonl
   return (await Promise.all(found)).flat();
 }
 
-/** Collects the findings of all checks. The state reports failed API requests: see `listUnknown`. */
+/** Collects the findings of all checks. A check whose API request fails is skipped; `listUnknown` reports such requests. */
 async function findingsOf(checks: readonly Promise<readonly Finding[]>[]): Promise<readonly Finding[]> {
   const results = await Promise.all(checks.map((check) => check.catch(ignoreProbeError)));
   return results.flatMap((found) => found ?? []);
@@ -103,7 +104,10 @@ export async function checkKubeletWork(
   return findings.map((each) => ({ ...each, node: name }));
 }
 
-/** Whether these new processes of a node fail to read their Leases, for whatever reason. */
+/**
+ * Reports those of the given components of a node whose log shows a failing leader election. A standby (a process that is not
+ * the leader) with such an error could not take over.
+ */
 export async function checkStandbys(input: WorkInput, node: string, components: readonly string[]) {
   const standbys = (await candidatesOf(input)).filter(
     (each) => each.node.name === node && components.includes(each.component) && electionOf(each),

@@ -1,4 +1,9 @@
-/** Checks the DaemonSets and the Deployment of the cluster's network and DNS. */
+/**
+ * Checks the DaemonSets and the Deployment of the cluster's network and DNS.
+ *
+ * These are the "own" workloads (`OwnWorkload`): kube-proxy, the pod network and CoreDNS. `live` is such an object as the API
+ * has it.
+ */
 
 import type { ReadingApi } from '../../../clients/api-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
@@ -46,7 +51,7 @@ export async function checkWorkloads(input: WorkloadInput): Promise<readonly Fin
   const found = ownWorkloads(input.cluster).map(async (own) => {
     const live = await readWorkload(input, own);
     if (!live) return [];
-    // the checks of the network find pods of CoreDNS that fail
+    // The Deployment is CoreDNS. The network checks report its failing pods, so only pods that were never created matter here.
     if (own.kind === 'Deployment') return rejectedPods(input, own, live);
     return daemonSetFindings(input, own, live);
   });
@@ -71,11 +76,12 @@ async function daemonSetFindings(
   const found: Finding[] = [];
   if (withoutPod.length) found.push(...(await rejectedPods(input, own, live)));
   found.push(...(await findStall(input, own, live)));
+  // A node selector, affinity or toleration was edited in the API, and the DaemonSet now skips nodes that need its pod.
   const isExcluded = changedField !== undefined && withoutPod.length > 0 && desiredNumberScheduled < nodes.length;
   if (isExcluded)
     found.push(finding('error', 'pods-excluded', { ...evidenceOf(own), nodes: withoutPod, field: changedField }));
 
-  // the checks of the network find agents that fail
+  // Failing Cilium pods are reported by the network checks, so they are not reported again here.
   if (own === CILIUM) return found;
 
   const failing = pods.filter((pod) => !isReady(pod) && nodes.includes(targetOf(pod))).slice(0, MAX_PODS);

@@ -63,7 +63,8 @@ export function findMove(seen: readonly MemberAddresses[], nodeCount: number): M
 }
 
 /**
- * Whether too few members have kept their address for a quorum. Only a quorum can change the peer URL of a member.
+ * Whether the members that have kept their address are too few to form a quorum. Changing the peer URL of a member needs a
+ * quorum, so the data must then be restored with the new addresses.
  * @param usable the nodes whose data counts for a quorum
  */
 export function needsRestore({ members, voters }: Move, usable: readonly string[]): boolean {
@@ -106,6 +107,7 @@ export async function observeMove(
   nodeCount: number,
 ): Promise<Move | undefined> {
   const hasLeader = members.some(({ leader }) => leader);
+  // A member that is not healthy, but reports its version while the cluster has a leader, also counts as working.
   const working = members.filter(({ healthy, version }) => healthy || (hasLeader && version !== undefined));
   const notWorking = controlPlane.filter(({ name }) => !working.some(({ endpointNode }) => endpointNode === name));
 
@@ -125,7 +127,7 @@ export async function readAddresses(node: ManagedNode, facts: Facts | undefined)
 
   const readPart: ReadPart = (offset, bytes) => agent.readPart(databaseOf(node), offset, bytes);
   const stored = await readVoters(readPart);
-  // a first boot that has failed leaves nothing to restore
+  // A failed first boot leaves a database with members but no objects, and no revision on the node. It has nothing to restore.
   const isEmpty = !confirmed && stored.length > 0 && (await lastRevision(readPart)) === undefined;
   return [{ node: name, desired, confirmed, stored: isEmpty ? [] : stored }];
 }

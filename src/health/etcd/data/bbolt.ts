@@ -38,7 +38,8 @@ function fnv64a(bytes: Buffer): bigint {
 }
 
 /**
- * The last complete transaction. bbolt writes pages 0 and 1 in turns, and needs only one of them.
+ * Reads the page size and root page of the last complete transaction. bbolt writes them to pages 0 and 1 in turns (the "meta
+ * pages"), so one valid page is enough.
  * @throws DamagedDatabase
  */
 function metaIn(head: Buffer) {
@@ -138,7 +139,8 @@ export async function readBuckets<T>(
     meta ??= metaIn(rest);
     const { pageSize } = meta;
 
-    // Further pages are not skipped: the old header of a free page may claim pages that are in use again.
+    // The loop advances by one page, even if a header claims further pages: the header may be that of a freed page, whose
+    // further pages are in use again.
     neededBytes = pageSize;
     while (rest.length >= pageSize) {
       const length = lengthOf(rest, pageNumber, pageSize);

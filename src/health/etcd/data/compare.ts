@@ -44,7 +44,7 @@ type History = Pick<SnapshotContents, 'revision' | 'oldestRevision' | 'time' | '
 /** The result of reading a copy. */
 export type ReadData = ({ readonly kind: 'intact' } & History) | UnusableData;
 
-/** Leaves out the objects, which need much memory. */
+/** Keeps only the fields that a comparison needs. The keys and objects of a database need much memory. */
 export const readDataOf = ({ revision, oldestRevision, time, hash, nodes }: History): ReadData => ({
   kind: 'intact',
   revision,
@@ -58,7 +58,8 @@ export const readDataOf = ({ revision, oldestRevision, time, hash, nodes }: Hist
 export function withHashes<T extends Copy<ReadData>>(copies: readonly T[]): readonly (Omit<T, 'data'> & Copy)[] {
   const intact = copies.flatMap(({ data }) => (data.kind === 'intact' ? data : []));
   const revisions = [...new Set(intact.map(({ revision }) => revision))];
-  // Copies are compacted at different revisions. So all copies that contain a revision hash from the newest compaction among them.
+  // Copies are compacted at different revisions, and their hashes are only comparable if they cover the same range. So for each
+  // revision `to`, all copies that contain it (`having`) hash from the newest compaction among them.
   const ranges = revisions.map((to) => {
     const having = intact.filter(({ oldestRevision, revision }) => oldestRevision <= to && to <= revision);
     return { to, having, from: Math.max(...having.map(({ oldestRevision }) => oldestRevision)) };
@@ -94,8 +95,8 @@ export interface Majority {
 const isMajority = (agreeing: number, voters: number): boolean => agreeing >= 2 && agreeing > voters / 2;
 
 /**
- * Finds the copies that differ from the majority of the members. Only members vote: a snapshot has the faults of the member that it was
- * taken from. Pure.
+ * Finds the copies that differ from the majority of the members, each with the majority that outvotes it. Only members vote: a
+ * snapshot has the faults of the member that it was taken from. Unreadable members count as voters that do not agree. Pure.
  */
 export function findMinority<T extends Copy>(copies: readonly T[]): ReadonlyMap<T, Majority> {
   const minority = new Map<T, Majority>();

@@ -56,7 +56,7 @@ export function contentsOf({ read }: Pick<SnapshotFile, 'read'>): Promise<Snapsh
 }
 
 /**
- * Like `contentsOf`, for data that is not stored.
+ * Like `contentsOf`, for a stream that can be read only once. The result is not cached.
  * @param produce passes it to `take` in pieces
  */
 export async function readContents(produce: Parameters<typeof readBuckets>[0]): Promise<SnapshotContents> {
@@ -103,7 +103,8 @@ function hasherOf(writes: readonly Write[]): SnapshotContents['hash'] {
   const revisions = Float64Array.from(writes, ({ revision }) => revision);
   const checksums = Uint32Array.from(writes, ({ checksum }) => checksum);
 
-  // for each write, the revision that overwrites or deletes its key
+  // For each write, the revision at which it stops being current: that of the next write to its key, or Infinity if there is
+  // none. A deletion is never current, so it ends at its own revision.
   const ends = Float64Array.from(writes, ({ revision, value }) => (value === undefined ? revision : Infinity));
   const previous = new Map<string, number>();
   for (const [i, { key, revision }] of writes.entries()) {
@@ -111,11 +112,11 @@ function hasherOf(writes: readonly Write[]): SnapshotContents['hash'] {
     if (before !== undefined && ends[before] === Infinity) ends[before] = revision;
     previous.set(key, i);
   }
-  return sumOf(revisions, ends, checksums);
+  return checksumOfRange(revisions, ends, checksums);
 }
 
 /** Adds the checksums of the writes that were current at any time between two revisions. */
-function sumOf(revisions: Float64Array, ends: Float64Array, checksums: Uint32Array): SnapshotContents['hash'] {
+function checksumOfRange(revisions: Float64Array, ends: Float64Array, checksums: Uint32Array): SnapshotContents['hash'] {
   return (from, to) =>
     checksums.reduce((sum, checksum, i) => {
       const wasCurrent = (revisions[i] ?? 0) <= to && (ends[i] ?? 0) > from;

@@ -48,7 +48,11 @@ const FATAL_WORDS: readonly (readonly [Report['kind'], RegExp])[] = [
 const MACHINE_ERRORS =
   /no space left|quota exceeded|permission denied|not permitted|read-only file system|input\/output error|allocate memory|out of memory|too many open files|already locked/i;
 
-/** Finds signs of damage in the output of the node script's verb `damage`. Any other reason for a crash does not count. */
+/**
+ * Finds signs of damage in the output of the node script's verb `damage`. Any other reason for a crash does not count.
+ * @param records returns the fields of the output lines that start with a word: `log` (a line of etcd's log), `no-header` (the
+ * database file is invalid) or `recorded` (the kind of damage that an earlier run has found)
+ */
 export function reportIn(records: (word: string) => readonly (readonly string[])[]): Report | undefined {
   const logged = reportInLog(records('log').map(([line = '']) => line));
   if (logged) return logged;
@@ -98,8 +102,8 @@ const CRASHES: readonly Crash[] = [
 ];
 
 /**
- * A record that this etcd cannot decode. If that happens while it applies an entry, the entry has passed its checksum, and every member
- * has the same one: etcd 3.7.0 to 3.7.3 panic like this on entries of 3.5 (etcd#22804).
+ * Errors about a record that this etcd cannot decode. Such a message alone does not show damage: etcd 3.7.0 to 3.7.3 also panic
+ * like this when they apply intact entries of 3.5 (etcd#22804). It only counts with a stack trace that `CRASHES` lists.
  */
 const UNDECODABLE = /unmarshal should never fail|failed to unmarshal raft entry|legacy v2 request/;
 

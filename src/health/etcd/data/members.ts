@@ -59,6 +59,7 @@ export async function readDatabase<T>(
     const before = await agent.readPart(path, 0, HEAD_BYTES);
     if (!before.length) throw new DamagedDatabase('it is missing or empty');
 
+    // An error of `consume` is held back: if the file has changed during the read, the error may only come from that change.
     const [result] = await Promise.allSettled([consume(copy, false)]);
     // each transaction changes the head of the file
     const after = await agent.readPart(path, 0, HEAD_BYTES);

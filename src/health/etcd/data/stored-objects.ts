@@ -18,13 +18,17 @@ interface Kind {
   readonly path: (namespace: string, name: string) => string;
   /** Left out if only its existence matters. */
   readonly decode?: (object: Buffer) => JsonMap;
-  /** Its existence also matters if it is encrypted. */
+  /** The object is also reported if it cannot be decoded (it is encrypted), then with only its name. */
   readonly countsUnread?: true;
 }
 
 const textOf = (message: Buffer, ...path: readonly number[]): string => String(valuesAt(message, ...path)[0] ?? '');
 
-/** @param template the number of that field in the workload's `spec` (k8s.io/api, apps/v1/generated.proto) */
+/**
+ * Returns a decoder for the names and images of the containers of a workload. Field 2 is `spec`, both in the workload and in its
+ * pod template.
+ * @param template the number of that field in the workload's `spec` (k8s.io/api, apps/v1/generated.proto)
+ */
 const imagesOf = (template: number) => (object: Buffer) => {
   const containersAt = (field: number) =>
     valuesAt(object, 2, template, 2, field).map((each) => ({ name: textOf(each, 1), image: textOf(each, 2) }));

@@ -12,7 +12,7 @@ export interface DataVerdict {
   readonly confirmed: readonly string[];
   /** Members that have exited or have the alarm because of a disagreement, and were not found to be wrong. */
   readonly blocked: readonly string[];
-  /** Members that disagree while no majority shows which of them is right. */
+  /** Members that disagree while no majority shows which of them is right, or whose alarm cannot be checked. */
   readonly disputed: readonly string[];
 }
 
@@ -40,8 +40,9 @@ export function judgeMembers(
 ): DataVerdict {
   const { damaged, disputed, remaining, agreeing } = compareCopies(copies);
 
-  // An alarm only counts against its member if nothing else explains it. The difference may then have been compacted, or be in a
-  // member that could not be read.
+  // A CORRUPT alarm (`different`) may name the wrong member. It is ignored if something else explains it: a damaged or disputed
+  // copy, or a node that has lost its data. Otherwise its member counts as damaged, although the comparison has found nothing:
+  // the differing revision may have been compacted since.
   const isExplained = damaged.size > 0 || disputed.length > 0 || isOneGone;
   for (const [name, report] of reports) {
     const blamesNoMember = report.kind === 'disagreement' || (report.kind === 'different' && isExplained);
@@ -82,7 +83,7 @@ function compareCopies(copies: readonly Copy[]) {
   return { damaged, disputed, remaining, agreeing };
 }
 
-/** Another member that could not be read may be the wrong one. */
+/** Whether a CORRUPT alarm cannot be trusted, because another member could not be read and may be the wrong one. */
 function mayBeFalseAlarm(report: Report, name: string, copies: readonly Copy[]): boolean {
   return (
     report.kind === 'different' && copies.some(({ member, data }) => member !== name && data.kind === 'unreadable')

@@ -46,7 +46,10 @@ export function dataForQuorum({ nodes, members, storedVoters }: Membership, usab
   };
 }
 
-/** Reads the databases if no member returns the list: a learner never does, and a member that has restarted without a quorum may not. */
+/**
+ * Returns the member list that etcd has reported. If no member has returned one, the voters are read from the newest database
+ * instead. A learner never returns the list, and a member that has restarted without a quorum may not.
+ */
 export async function readMembership(
   controlPlane: readonly ManagedNode[],
   nodes: readonly string[],

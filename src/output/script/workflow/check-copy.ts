@@ -35,6 +35,9 @@ import { invalidCertificateRejections, isOldMember, oldQuorumRejections } from '
 /**
  * The safety checks before a delivery script changes any node. They compare the rendered files with the nodes' reports, and with the API
  * if it responds.
+ *
+ * For each compared node, `now` is its current settings (undefined without a report), `wanted` the rendered ones, and
+ * `processes` its control-plane components.
  */
 
 export interface CopyRequest {
@@ -54,7 +57,8 @@ interface ApiFacts {
 }
 
 /**
- * Checks that copying the files does not harm the cluster. It does not read the cluster file, which may differ from what is copied.
+ * Checks that copying the files does not harm the cluster, and then records in the directory that they are installed. It does
+ * not read the cluster file, which may differ from what is copied.
  * @throws BootstrapError `refused` for a change that copying cannot make; `unreachable` if a necessary report is missing
  */
 export async function checkCopy(run: Run, request: CopyRequest): Promise<void> {
@@ -83,15 +87,17 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<void> {
   const inUse = nodes.filter(({ node }) => reports.get(node)?.pods.length || api?.view.nodes.has(node.toLowerCase()));
   const ofChosen = new Map([...reports].filter(([node]) => chosen.includes(node)));
   const outdated = outdatedTrustRejections(source, store, nodes, api?.record);
-  const old = nodes.map(({ node }) => node).filter((node) => isOldMember(reports.get(node), trust));
+  // An "old member" is an etcd member whose certificates are from before a rotation of its CA (unusable.ts).
+  const oldMembers = nodes.map(({ node }) => node).filter((node) => isOldMember(reports.get(node), trust));
   const members = readList(source, CONTROL_PLANE_LIST);
   const machines = { ...comparison, nodes: inUse };
   const disks = inUse.flatMap(({ node, now, wanted, isChosen }) =>
     isChosen && now ? [{ node, now, wanted, disks: reports.get(node)?.disks }] : [],
   );
   rejectAll([
+    // If the whole directory is outdated, rejections of its single certificates would only repeat that.
     ...(outdated.length ? outdated : certificateRejections(source, ofChosen)),
-    ...oldQuorumRejections(members, old, chosen),
+    ...oldQuorumRejections(members, oldMembers, chosen),
     ...(await findRejections('copy', { ...evidenceOfFiles(comparison), machines, disks })),
   ]);
 
@@ -100,6 +106,7 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<void> {
   if (answer instanceof ProbeError && nodes.some(({ now }) => now?.processes.size))
     run.warn(`only the files on the nodes were compared, because the API cannot be used: ${answer.seen}`);
 
+  // The checks have passed, so the directory records that its files are about to be installed.
   markApplied(workspace);
   await recordInstalled(workspace);
   if (nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.size)) forgetInstalled(workspace);
@@ -160,7 +167,10 @@ async function queryApi(
   }
 }
 
-/** A certificate that is not valid now does not count: expired ones, and those from a wrong clock, can always be replaced. */
+/**
+ * Rejects an API whose certificate is from a CA that this directory has never known. A certificate that is not valid now is
+ * ignored: expired ones, and those from a wrong clock, can always be replaced.
+ */
 async function rejectUnknownApi(
   server: string,
   { reach, identity, ca, signal }: Omit<ReturnType<typeof readKubeconfig>, 'server'> & Pick<Run, 'signal'>,
@@ -169,7 +179,7 @@ async function rejectUnknownApi(
   const served = await servedCertificate('the API', { reach, name: identity, signal }).catch(ignoreProbeError);
   if (!served || lifeState(served, Date.now(), 0) !== 'ok') return;
   if (certificatesIn(ca).some((each) => isIssuedBy(served, each))) return;
-  // a reverted machine is behind this directory
+  // A CA that this directory has removed is no reason to reject: the machine was reverted, and is behind the directory.
   const own = trust.get('kubernetes');
   if (own && isRemoved(originOf(served, own))) return;
 

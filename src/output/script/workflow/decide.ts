@@ -78,7 +78,9 @@ export async function decide(run: Run, request: DeliveryRequest) {
   const reports = await parseReports(request.input);
   const controlPlane = readList(source, CONTROL_PLANE_LIST);
   const names = [...new Set([...controlPlane, ...chosen])];
+  // A change of any control-plane node locks all of them. Workers alone need only their own locks.
   const locked = chosen.some((name) => controlPlane.includes(name)) ? names : chosen;
+  // All reports carry the same progress. The first turn has none, and only asks the nodes for their reports.
   const [first] = reports.values();
   const before = first?.progress ?? begin(request);
   const fileSets = names.map((name) => desiredFiles(request, name, reports.get(name)));
@@ -156,8 +158,8 @@ async function decideTurn(run: Run, request: DeliveryRequest, observed: Observed
     const report = reports.get(fileSet.node);
     return report ? [{ fileSet, report }] : [];
   });
-  const incomplete = reported.find(({ fileSet, report }) => !isComplete(observed, fileSet, report))?.fileSet.node;
-  // a connection may fail once
+  const incomplete = reported.find(({ fileSet, report }) => !isReportSufficient(observed, fileSet, report))?.fileSet.node;
+  // A connection may fail once, so the first missing or incomplete report only causes another round.
   if ((missing.length || incomplete) && !progress.wasIncomplete)
     return { progress: { ...progress, wasIncomplete: true } };
   rejectUnreadable(missing, progress.updated);
@@ -167,7 +169,8 @@ async function decideTurn(run: Run, request: DeliveryRequest, observed: Observed
     });
   const nodes = reported.map(({ fileSet, report }) => reportedNode(fileSet, report));
 
-  // a change that was accepted is finished, as after an interruption
+  // The safety checks run until the first node is updated. After that, the accepted change is finished, as after an
+  // interruption. Their warnings are shown only once (`isChecked`).
   const check = async (skipped: readonly string[]) => {
     const others = chosen.filter((name) => reports.has(name) && !skipped.includes(name));
     const quiet = progress.isChecked && { warn() {}, note() {} };
@@ -176,6 +179,7 @@ async function decideTurn(run: Run, request: DeliveryRequest, observed: Observed
   const trust = readClusterTrust(openPlainStore(workspace.dir));
   const { turn, due } = await nextTurn({ ...observed, nodes, chosen, trust, times: timesFor(progress.timeout) }, check);
 
+  // `due` lists the reported nodes that still need an update. Workers that did not report in this round stay pending.
   const isWorker = (name: string) => !controlPlane.includes(name);
   const isControlPlaneDue = !due.every(isWorker);
   const pending = [...due, ...(progress.pending ?? []).filter((name) => !reports.has(name))].filter(isWorker);
@@ -195,10 +199,11 @@ async function decideTurn(run: Run, request: DeliveryRequest, observed: Observed
 }
 
 /**
- * Whether a report allows a decision. Otherwise the next one will, because its script knows what this one has shown.
+ * Whether a report is enough for a decision: a node that must be locked has our lock, and has sent all probes. If not, the next
+ * report will be, because its script is written with what this one has shown.
  * @throws BootstrapError `locked` if another command is changing the node
  */
-function isComplete({ locked, controlPlane, progress }: Observed, fileSet: NodeFiles, report: NodeReport): boolean {
+function isReportSufficient({ locked, controlPlane, progress }: Observed, fileSet: NodeFiles, report: NodeReport): boolean {
   const { node } = fileSet;
   const { lock } = report.facts;
   if (!locked.includes(node)) return true;
@@ -249,6 +254,7 @@ async function describeTurn(run: Run, request: DeliveryRequest, observed: Observ
       return { progress: { ...progress, hasSnapshot: true }, turn: [{ node, summary, steps: { activate } }] };
     }
     case 'update': {
+      // A node with `keptPaths` gets only its renewed certificates in this turn, and the rest in a later one.
       const finished = turn.updates.filter(({ node }) => !node.keptPaths).map(({ node }) => node.name);
       const updates = turn.updates.map((update) => describeUpdate(request, update, reports.get(update.node.name)));
       return {
@@ -281,11 +287,12 @@ async function describeUpdate(request: DeliveryRequest, update: NodeUpdate, repo
     ...(report.facts.extended ?? []),
   ];
   const sent = steps.stage?.length ? node.fileSet.files.filter(({ path }) => changed.includes(path)) : [];
-  // rsync can only copy what is on the disk
+  // The script copies `files` from the disk, for example with rsync. Files whose desired content differs from that on the disk
+  // (`others`) are embedded in the shell code instead.
   const files = sent.filter(({ path, content }) => request.source.read(node.name, path)?.equals(content));
   const others = sent.filter((file) => !files.includes(file));
 
-  // the machine was wiped, and may now join another cluster
+  // A wiped machine may now join another cluster, so its old record of generations is deleted.
   const isWiped = ![KUBELET_CONFIG, `${PKI}/ca-bundle.crt`].some((path) => report.contents.has(path));
   const stage = [
     ...(isWiped ? ['rm -f "$RECORDS/generations"'] : []),
@@ -293,7 +300,7 @@ async function describeUpdate(request: DeliveryRequest, update: NodeUpdate, repo
     ...others.map(({ path, content }) => command('store_file', path, content.toString('base64'))),
     ...(steps.stage ?? []),
   ];
-  // if the transfer fails, the restart causes an election: slower, but safe
+  // An etcd leader hands over its leadership first. If that fails, the restart causes an election: slower, but safe.
   const transfer = etcdProbe(etcdUrlOf(report), 'maintenance/transfer-leadership', { targetID: nextLeader });
   const moveLeader = nextLeader ? [`${command('echo', probeWords(transfer))} | node requests >/dev/null`] : [];
 
@@ -324,7 +331,10 @@ function resultText({ reports, controlPlane, progress: { updated, hasCleanedUp }
   return waiting.length ? `${delivered} The cluster starts when ${listed(missing)} have their files too.` : delivered;
 }
 
-/** Deletes the revisions with a removed CA or key. */
+/**
+ * Deletes the stored revisions with a removed CA or key. If the node no longer extends its own certificates, the revisions from
+ * that time are deleted too, because they contain the keys of all CAs.
+ */
 function deleteUntrustedRevisions(fileSet: NodeFiles, report: NodeReport | undefined): readonly NodeTurn[] {
   if (!report) return [];
   const { facts, contents } = report;

@@ -37,6 +37,9 @@ import type { Update } from './update-steps.ts';
 /**
  * Chooses the next turn of a delivery script, with the rules of `apply`: update some nodes, take an etcd snapshot, end an unconfirmed
  * revision, wait, or finish. decide.ts calls this with the nodes' reports, and turns the result into shell code.
+ *
+ * A node is "due" if it needs an update. A revision is "unconfirmed" if an earlier run has activated but not committed it, and
+ * "unwanted" if it also differs from the rendered files.
  */
 
 export interface Delivery {
@@ -65,6 +68,7 @@ export type Turn =
       readonly kind: 'roll-back' | 'keep';
       readonly node: string;
       readonly revision: number;
+      /** Set if the node's health must be awaited after the rollback. */
       readonly checked?: ManagedNode;
     }
   | { readonly kind: 'snapshot'; readonly node: string }
@@ -86,7 +90,8 @@ export async function nextTurn(delivery: Delivery, check: (skipped: readonly str
   const changesControlPlane = controlPlane.some((name) => chosen.includes(name));
   for (const node of nodes.filter(({ name }) => !progress.updated.includes(name))) {
     const planned = await planNode(delivery, node, found.nodes.get(node.name) ?? (await surveyNode(node)));
-    // an unconfirmed revision would block the other control-plane nodes
+    // A node that was not chosen is updated too if it has the desired revision, but unconfirmed: that revision would block the
+    // other control-plane nodes.
     const isBegun = changesControlPlane && unconfirmedIn(planned.facts)?.digest === node.digest;
     if ((chosen.includes(node.name) || isBegun) && nodeChanges(planned.plan)) due.push(planned);
   }
@@ -100,7 +105,7 @@ export async function nextTurn(delivery: Delivery, check: (skipped: readonly str
   }
 
   const dueMembers = due.filter(({ node }) => members.includes(node));
-  // the control plane comes first
+  // Unwanted revisions are ended first, but those of workers only when no control-plane node is due.
   const [toEnd] = unwanted.filter((each) => !dueMembers.length || dueMembers.includes(each));
   let turn: Turn = { kind: 'done' };
   if (toEnd) turn = await endUnwanted(delivery, found, toEnd);
@@ -111,13 +116,15 @@ export async function nextTurn(delivery: Delivery, check: (skipped: readonly str
 
 async function planNode({ reports }: Delivery, node: ManagedNode, seen: SurveyedNode): Promise<PlannedNode> {
   const { facts } = seen;
-  // A running kubelet whose files were copied needs no first start, but a restart if it is older than one of them.
+  // Without a revision, a node normally needs a first start of its kubelet. If a user has copied the files and the kubelet
+  // already runs, it is planned as if it had a revision (`current: 0`). It then restarts only if one of its files is newer than
+  // its process.
   const wasCopied = facts.current === undefined && facts.kubelet.active === 'active' && facts.files.has(KUBELET_CONFIG);
   const startedAt = facts.clock - 1000 * (facts.kubeletProcess?.seconds ?? 0);
   const mayHaveUnreadFiles = node.fileSet.files.some(({ path, effect }) => {
     const isCopied = facts.index.find((entry) => entry.path === path)?.sha256 !== facts.files.get(path)?.sha256;
-    const isRead = effect.kind.startsWith('kubelet') || (effect.kind === 'pods' && effect.kubelet);
-    return isCopied && isRead && (reports.get(node.name)?.modifiedAt(path) ?? 0) > startedAt + 1000;
+    const isReadByKubelet = effect.kind.startsWith('kubelet') || (effect.kind === 'pods' && effect.kubelet);
+    return isCopied && isReadByKubelet && (reports.get(node.name)?.modifiedAt(path) ?? 0) > startedAt + 1000;
   });
 
   const asInstalled = wasCopied && facts.kubelet.enabled !== 'disabled' ? { ...facts, current: 0 } : facts;
@@ -155,6 +162,7 @@ async function controlPlaneTurn(delivery: Delivery, found: Survey, due: readonly
 
   const starts = (name: string) =>
     due.some(({ node }) => node.name === name) || found.nodes.get(name)?.facts.files.has(ETCD_MANIFEST);
+  // A new etcd cluster cannot become healthy until a quorum of its members has started, so no health is awaited before that.
   const isPartial = mode === 'first-boot' && controlPlane.filter(starts).length < quorumOf(controlPlane.length);
   const lacksQuorum = isPartial && found.situation.etcd !== undefined;
   const readySeconds = mode === 'first-boot' ? times.bootSeconds : times.readySeconds;
@@ -168,9 +176,13 @@ async function controlPlaneTurn(delivery: Delivery, found: Survey, due: readonly
   return { kind: 'update', updates: plans.map((planned) => ({ ...planned, ...shared })) };
 }
 
-/** With expired certificates, etcd must not restart. Its renewal then comes first, and the other changes follow in later turns. */
+/**
+ * Chooses how the nodes are updated. With expired certificates, etcd must not restart, and `modeOf` throws. The plans are then
+ * reduced to the renewal of certificates, and the other changes follow in later turns.
+ */
 function decideMode({ situation }: Survey, due: readonly PlannedNode[]): { mode: Mode; plans: readonly PlannedNode[] } {
-  // Only a new machine may start without data, and only if it finds a quorum. `checkCopy` has verified that etcd expects it.
+  // A due node may lack etcd data only if it is a new machine and finds a quorum; `checkCopy` has verified that etcd expects it.
+  // Nodes that are not due are not started, so their data does not matter.
   const hasQuorum = Boolean(situation.etcd?.healthy.size);
   const isNew = ({ facts: { current, files, transaction } }: PlannedNode) =>
     current === undefined && (!files.has(ETCD_MANIFEST) || transaction !== undefined);
@@ -198,6 +210,10 @@ function decideMode({ situation }: Survey, due: readonly PlannedNode[]): { mode:
   }
 }
 
+/**
+ * Reduces a plan to its renewed certificates. All other changed files, including the manifests, become `keptPaths`, which stay
+ * as they are on the node.
+ */
 function onlyRenewal(planned: PlannedNode): PlannedNode {
   const { node, plan } = planned;
   const isKept = (change: NodePlan['changes'][number]) => change.effect.kind === 'manifest' || !isRenewal(change);
@@ -212,11 +228,13 @@ function risksOfUpdate(delivery: Delivery, found: Survey, { node, plan }: Planne
   const stopsPods = plan.pods.some(({ kind }) => kind !== 'start') || restartsRuntime(plan);
   if (!stopsPods || plan.unfinished?.state === 'placed') return [];
 
+  // Another node's unconfirmed revision may still be rolled back, so this node waits for it, unless its own activation has
+  // begun.
   const unconfirmed = hasActivationStarted(plan)
     ? []
     : [...found.nodes].filter(([, { facts }]) => unconfirmedIn(facts));
-  const unrest = unconfirmed.map(([name]) => `${name} has an unconfirmed revision`);
-  return [...risksOfStopping(delivery, found, node.name), ...unrest];
+  const waitReasons = unconfirmed.map(([name]) => `${name} has an unconfirmed revision`);
+  return [...risksOfStopping(delivery, found, node.name), ...waitReasons];
 }
 
 async function rollingTurn(
@@ -238,6 +256,7 @@ async function rollingTurn(
     found,
     { kubelets: async () => 'they were not read' },
   );
+  // A snapshot is taken once, before the first update of a change that rewrites the etcd data.
   const hasBegun = progress.hasSnapshot || progress.updated.length > 0 || hasActivationStarted(plan);
   const [source] = etcd.healthy;
   if (
@@ -261,7 +280,7 @@ async function rollingTurn(
     hasRollbackTarget,
     findGuards: () => findRollbackGuards(change, planned, [planned]),
     readySeconds: hasRollbackTarget ? times.readySeconds : times.bootSeconds,
-    // the previous version of the last member would not start
+    // After the last member of an etcd minor upgrade, the old version cannot start, so there is no automatic rollback.
     confirmSeconds: hasRollbackTarget && !minorUpgrade?.isLast ? times.confirmSeconds : 0,
     rollBackRisks: plan.unfinished?.state === 'placed' ? risksOfStopping(delivery, found, node.name) : [],
     checks: isLearner ? 'none' : restartsNothing ? 'as-before' : 'all',
@@ -286,7 +305,10 @@ const WITHOUT_API = {
 /** sshd starts to reject connections if ten of them have not logged in yet. */
 export const WORKERS_AT_ONCE = 8;
 
-/** The first worker goes alone. */
+/**
+ * Updates the next batch of workers. The first worker is updated alone, and so is each one while a due worker that is already
+ * installed needs a restart of its container runtime.
+ */
 async function workerTurn({ controlPlane, progress, times }: Delivery, due: readonly PlannedNode[]): Promise<Turn> {
   const done = progress.updated.filter((name) => !controlPlane.includes(name)).length;
   const waiting = Math.max(due.length, progress.pending?.length ?? 0);

@@ -30,6 +30,7 @@ import type { NodeReport } from './reports.ts';
 /** A request that a node sends itself (templates/node/parts/health.sh). */
 export interface Probe {
   readonly component: string;
+  /** The client certificate that the node presents. */
   readonly client: 'etcd' | 'kubelet' | 'none';
   readonly url: string;
   readonly body?: string;
@@ -55,7 +56,7 @@ export const etcdProbe = (url: string, method: string, body: object = {}): Probe
   body: JSON.stringify(body),
 });
 
-/** The health endpoints of a node with these manifests. Each process needs the ones before it. */
+/** The health endpoints of a node with these manifests, in the order in which the processes depend on each other. */
 export function healthProbes(fileSet: NodeFiles, manifests = manifestsOf(fileSet)): readonly Probe[] {
   const { apiServer, controllerManager, scheduler } = nodeEndpoints(manifests);
   const etcd = etcdUrlIn(manifests);
@@ -185,7 +186,8 @@ async function memberOn(
   };
   const member = nodeEndpoints(manifests).etcd?.member ?? node;
   const found = await etcdReport(node, { what: `etcd of ${node}`, request, close() {} }, { member });
-  // The nodes report at different times, so their indexes cannot be compared. A member that serves a read has applied all entries.
+  // The nodes report at different times, so comparing their raft indexes would show a false lag. A member that serves a read has
+  // applied all entries, so it gets the highest possible index.
   if (!found.status || !found.serves) return found;
   return { ...found, status: { ...found.status, raftAppliedIndex: Number.MAX_SAFE_INTEGER } };
 }

@@ -56,7 +56,7 @@ export function outdatedTrustRejections(
     if (!now || ![KUBELET_CONFIG, `${PKI}/ca-bundle.crt`, `${PKI}/ca.crt`].some((path) => now.contents.has(path)))
       return [];
     const record = recordInFiles(node, now.contents);
-    // a worker that was down may have missed a whole rotation, so the CAs of the control plane take precedence
+    // A worker that was down may have missed a whole rotation. So if the control plane has reported, a worker's CAs are ignored.
     const isOutranked = hasControlPlane && !now.processes.size;
     return isOutranked ? [{ name: node, generations: record.generations, trust: new Set<string>() }] : [record];
   });
@@ -91,7 +91,7 @@ const withoutGenerations = (record: GenerationRecord): GenerationRecord => ({ ..
 /** The CAs and keys in `pki/`. The providers that encrypt Secrets depend on the cluster file, so they are read from the rendered files. */
 function trustIn(store: PkiStore, nodes: readonly ComparedNode[]): Trust {
   const rendered = nodes.flatMap(({ node, wanted }) => [...recordInFiles(node, wanted.contents).trust]);
-  // a job may get only nodes/
+  // A CI job may have only nodes/, without pki/. The rendered files then show what is trusted.
   if (!store.read('ca.crt')) return new Set(rendered);
 
   const authorities = Object.entries(AUTHORITY_PATHS).flatMap(([name, path]) => {
@@ -127,11 +127,11 @@ export function olderCertificateRejections(
     const now = report.clock;
     const authorities = CA_FILES.flatMap((file) => rendered(`${PKI}/${file}`));
 
-    const leaves = NODE_LEAVES.filter((leaf) => {
+    const newerOnNode = NODE_LEAVES.filter((leaf) => {
       const [own] = rendered(certificatePath(leaf));
       const [installed] = report.certificatesIn(certificatePath(leaf));
       const issuer = own && authorities.find((each) => isIssuedBy(own, each));
-      // one from a clock that is ahead is not older, and has its own rejection
+      // A rendered certificate that is not valid yet is not older. unusable.ts rejects it.
       if (!own || own.notBefore > now) return false;
       return installed && issuer && judgeInstalled({ own, installed, issuer, now }) !== 'replace';
     });
@@ -145,9 +145,9 @@ export function olderCertificateRejections(
         `replace the older certificate in pki/ by that one, and run ${suggest('bootstrap render')}`,
       ),
     );
-    if (!leaves.length) return rejections;
+    if (!newerOnNode.length) return rejections;
 
-    const what = `${node} has newer or longer valid certificates (${listed(leaves, 3)})`;
+    const what = `${node} has newer or longer valid certificates (${listed(newerOnNode, 3)})`;
     return [
       ...rejections,
       behind(

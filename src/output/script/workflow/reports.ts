@@ -12,7 +12,7 @@ import type { Json } from '../../../util/json.ts';
 /** The files and the state of a node that the checks before a delivery need. */
 export interface InstalledFiles {
   readonly settings: NodeSettings;
-  /** Also for admin.conf, and for the kubelet's own certificate. */
+  /** The certificates in a file of the node. It also accepts the paths of admin.conf and of the kubelet's own certificate. */
   certificatesIn(path: string): readonly Certificate[];
   /** The time on the node, in milliseconds since 1970. */
   readonly clock: number;

@@ -30,7 +30,7 @@ export const command = (...words: readonly (string | number)[]): string => words
 export const verb = (name: string, ...args: readonly (string | number)[]) =>
   `node ${name} "$TOKEN" ${command(...args)}`;
 
-/** One line without special characters, which any tool can pass on. */
+/** Encodes shell code as one line that decodes and runs it, so that any tool can pass it on without quoting problems. */
 const packed = (lines: readonly string[]): string =>
   `eval "$(printf %s ${Buffer.from(lines.join('\n')).toString('base64')} | base64 -d)"`;
 
@@ -82,6 +82,9 @@ export function scriptOf(
   ]);
 }
 
+/**
+ * The shell function of a step. Most steps run through `take_step` (steps.sh), which gets the function to call after a failure.
+ */
 function defineStep(name: string, commands: readonly string[], canRollBack: boolean): string {
   const body = commands.map((each) => `{ ${each}; }`).join(' &&\n');
   if (['lock', 'roll_back', 'claim_generations'].includes(name)) return `${name}() {\n${body}\n}`;

@@ -40,7 +40,7 @@ export function rejectStaleFiles(workspace: Workspace, source: DeliverySource, n
     const { files } = readFileSet(source, node);
     return files.filter(({ path }) => !isCurrent(source, store, node, path)).map(({ path }) => node + path);
   });
-  // the generations also cover the keys that encrypt Secrets
+  // The generations also cover the keys that encrypt Secrets, which `isCurrent` does not compare.
   const isOfOtherKeys =
     store.read(GENERATIONS) && generationsIn(workspace) !== String(source.read(DELIVERY, GENERATIONS));
   if (isOfOtherKeys && !stale.length) stale.push(`${DELIVERY}/${GENERATIONS}`);
@@ -56,17 +56,20 @@ function isOutdatedCopy({ dir }: Workspace, source: DeliverySource): boolean {
   return current !== undefined && current !== String(copied);
 }
 
+/** Whether a rendered file exists and, if it comes from the PKI, still matches `pki/`. */
 function isCurrent(source: DeliverySource, store: PkiStore, node: string, path: string): boolean {
   const content = source.read(node, path);
-  // the user may have edited other files
+  // Files without keys or certificates only have to exist, because the user may have edited them.
   if (!content || !isOfPki(path)) return content !== undefined;
   if (!source.isAsRendered(node, path)) return false;
 
-  // keys and the copies for components were rendered together with these files
+  // The service-account keys are compared directly. Other private keys are not: they were rendered together with their
+  // certificates, which are compared below.
   const tokenKey = [`${PKI}/sa.pub`, `${PKI}/sa.key`].includes(path) && store.read(path.slice(PKI.length + 1));
   if (tokenKey) return isDeepStrictEqual(blocksIn(content), blocksIn(tokenKey.text));
 
-  // pki/ lacks the user's own files, such as those for an external etcd. A job may also get only nodes/
+  // A file passes if pki/ has nothing to compare with: it may be the user's own, such as for an external etcd, or a CI job may
+  // have only nodes/.
   const stored = storedCertificates(store, node, path);
   return !stored.length || isDeepStrictEqual(fingerprints(renderedCertificates(path, content)), fingerprints(stored));
 }

@@ -16,6 +16,7 @@ import { renderedCertificates } from './stale-files.ts';
  * from before a rotation of its CA, for example because its machine was reverted to a disk snapshot.
  */
 
+/** The certificates in the rendered files of a node, each with its path (`place`). */
 const heldInSource = (source: DeliverySource, node: string): readonly Held[] =>
   heldInFiles((path) => renderedCertificates(path, source.read(node, path)));
 
@@ -25,7 +26,8 @@ export function invalidCertificateRejections(
   node: string,
   { clock, certificatesIn }: InstalledFiles,
 ): readonly Rejection[] {
-  // a bundle may list a CA that is not in use
+  // Only certificates that the node does not have yet are checked. Bundles are skipped, because they may list a CA that is not
+  // in use.
   const added = heldInSource(source, node).filter(
     ({ place, certificate }) => !place.endsWith('-bundle.crt') && !hasCertificate(certificatesIn(place), certificate),
   );
@@ -54,7 +56,12 @@ export function invalidCertificateRejections(
 export const isOldMember = (report: InstalledFiles | undefined, trust: ClusterTrust): boolean =>
   report !== undefined && hasOldMember(findUntrusted(heldInFiles(report.certificatesIn), trust));
 
-/** Old members that have had their own quorum must get the current CA together, and must not meet members with other data. */
+/**
+ * If the old members form a quorum, they may have run as a cluster of their own, with other data. They may then get the current
+ * CA only if all members are old, and all get it together.
+ * @param members the control-plane nodes
+ * @param old the nodes with an old member
+ */
 export function oldQuorumRejections(
   members: readonly string[],
   old: readonly string[],

@@ -57,6 +57,7 @@ export async function updateSteps(packageDir: string, update: Update): Promise<S
   const { node, plan } = update;
   const delay = getShutdownDelaySeconds(update);
   const confirmSeconds = update.confirmSeconds && update.confirmSeconds + delay;
+  // `newest` is a shell function (steps.sh): the number of the revision is only known after it was staged.
   const revision = hasActivationStarted(plan) ? String(plan.unfinished?.revision) : '"$(newest)"';
   const endpoint = textAt(kubeletConfigIn(node.fileSet), 'containerRuntimeEndpoint');
   // `renew-kubelet` restarts the kubelet too
@@ -72,13 +73,14 @@ export async function updateSteps(packageDir: string, update: Update): Promise<S
     ? [`printf '%s\\n' ${command(...images)} | ${command('node', 'pull', endpoint)} >/dev/null || :`]
     : [];
   const runtime = changesRuntime(update) ? [activate({ onlyRuntime: true }), command('check_runtime', endpoint)] : [];
+  // If both pods and the kubelet restart, the pods come first, and the kubelet follows in a second activation (`podsFirst`).
   const later = listRestartScopes(update).length > 1;
 
   const awaitHealth = (seconds: number, withKubelet: boolean) => {
     const { checks, stableSeconds } = healthChecks(update, withKubelet);
     return verb('await-health', node.nodeName, Math.ceil(seconds), stableSeconds, ...checks);
   };
-  // the old kubelet may be the reason why the new pods are not ready in time
+  // The first wait may time out without a failure: the old kubelet may be the reason why the new pods are not ready.
   const podsFirst = later ? [`may_time_out ${awaitHealth(update.readySeconds / 2, false)}`, activate({})] : [];
 
   return {
@@ -131,7 +133,7 @@ function healthChecks(update: Update, withKubelet: boolean) {
   const lease = leaseUrl(fileSet);
   const hadApi = [lease, leaseUrl(fileSet, report)].some((url) => hasPassed(report, url));
   const hasApi = hadApi || probes.some(({ component }) => component === 'kube-apiserver');
-  // the plan does not list what an earlier run has activated
+  // The pods that this update starts. If an earlier run has activated the revision, the plan no longer lists them, so all count.
   const started = desiredPods(fileSet).filter(
     ({ component }) => plan.unfinished !== undefined || startingPods(plan).includes(component),
   );
@@ -143,16 +145,18 @@ function healthChecks(update: Update, withKubelet: boolean) {
   const whenStarted = kubeletPods ? `started ${kubeletPods}` : 'started';
   const ofPods = started.flatMap(({ component, name: fullName, digest = '-' }) => {
     const { namespace, name } = parsePodName(fullName);
-    // the mirror pods of these two kinds can show that they are ready a minute late
-    const isChecked = COMPONENTS.includes(component) || component === 'kube-vip';
+    // Control-plane components and kube-vip have other checks, and their mirror pods can become ready a minute late. So these
+    // mirror pods only have to show that the pod has started.
+    const hasOtherCheck = COMPONENTS.includes(component) || component === 'kube-vip';
     // in a new cluster, other pods may wait for the pod network
-    if (!isChecked && !update.hasRollbackTarget) return [];
+    if (!hasOtherCheck && !update.hasRollbackTarget) return [];
     const url = hasApi && apiUrl(fileSet, PATHS.pods.named(namespace, name));
     const state = namespace === 'kube-system' ? 'ready' : 'optional';
-    const mirror = url ? [`${component} mirror ${url} ${digest} ${isChecked ? whenStarted : state}`] : [];
+    const mirror = url ? [`${component} mirror ${url} ${digest} ${hasOtherCheck ? whenStarted : state}`] : [];
     return component === 'kube-vip' ? [...mirror, 'kube-vip process kube-vip'] : mirror;
   });
 
+  // A new pod without a health endpoint, or a restarted kubelet, may still crash, so the checks must then pass for a while.
   const mayCrashLater = started.some(({ component }) => !COMPONENTS.includes(component) && !runsAsBefore(component));
   const heartbeat = restartsKubelet && hadApi ? [`kubelet heartbeat ${lease}`] : [];
   return {
