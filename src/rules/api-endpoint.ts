@@ -59,7 +59,9 @@ export const heldAddress: Rule<ProcessChange> = ({ controlPlane, unseen, readyAp
   const isReleased = controlPlane.some(({ now: { held } }) => !held || !sameEndpoint(held, current));
   if (!keepsResponding(current, next) && !isReleased) {
     const then = next === undefined ? 'nothing would respond there' : `it would use ${formatHostPort(next)}`;
-    return [{ field, message: `clients connect to the API at ${place}, which ${current.by} provides; afterwards ${then}` }];
+    return [
+      { field, message: `clients connect to the API at ${place}, which ${current.by} provides; afterwards ${then}` },
+    ];
   }
 
   // a switch between kube-vip and keepalived must reach all nodes, or both would claim the address

@@ -114,7 +114,10 @@ function paths(
 
     const name = key || field.name;
     const fieldPath = path ? `${path}.${name}` : name;
-    return [[fieldPath, typeText(types, field.type)] as const, ...paths(types, field.type, fieldPath, [...parents, type])];
+    return [
+      [fieldPath, typeText(types, field.type)] as const,
+      ...paths(types, field.type, fieldPath, [...parents, type]),
+    ];
   });
 }
 

@@ -118,7 +118,9 @@ export function configWithProtections(
   const given = config['evictionHard'];
   const missing = listLostSignals(config).filter(
     (signal) =>
-      below(own, 'evictionHard', signal) !== null && !isThresholdFixed(signal, config) && mayAdd('evictionHard', signal),
+      below(own, 'evictionHard', signal) !== null &&
+      !isThresholdFixed(signal, config) &&
+      mayAdd('evictionHard', signal),
   );
   if (!missing.length || !isMap(given)) return config;
 

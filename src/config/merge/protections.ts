@@ -182,7 +182,11 @@ export function findAddedProtections(before: Tree, after: Tree): readonly AddedP
     if (!isMap(old) || !isMap(value)) return sameJson(old, value) ? [] : [{ path, value, keep: old }];
 
     const changed = Object.keys(old).filter((key) => !hasSameItems(old[key], value[key]));
-    return changed.map((key) => ({ path: [...path, key], value: value[key] ?? null, keep: asReplacement(old[key] ?? null) }));
+    return changed.map((key) => ({
+      path: [...path, key],
+      value: value[key] ?? null,
+      keep: asReplacement(old[key] ?? null),
+    }));
   });
 
   const ofFlags = additiveFlagsIn(before).flatMap(({ path }) => {

@@ -185,7 +185,8 @@ function explain(error: ErrorObject, values: Tree, schema: ValuesSchema, checkin
   const { keyword, params } = error;
   const segments = segmentsOf(error.instancePath, values);
   const value = at(values, segments) ?? values;
-  if (keyword === 'required') return missingValueError(params['missingProperty'], { value, segments, schema }, checking);
+  if (keyword === 'required')
+    return missingValueError(params['missingProperty'], { value, segments, schema }, checking);
 
   const extra = params['additionalProperty'] ?? params['unevaluatedProperty'];
   if (extra !== undefined) return unknownValueError(extra, { value, segments, schema }, checking);

@@ -64,7 +64,9 @@ export function planServeFolder(directory: RenderedCluster, selected: ReadonlySe
     outdated,
     warnings: [
       ...describeMove(index?.endpoint, wanted?.endpoint),
-      ...(blocked.length ? [`the pods by URL of ${listed(blocked)} are not updated, because one of them is invalid`] : []),
+      ...(blocked.length
+        ? [`the pods by URL of ${listed(blocked)} are not updated, because one of them is invalid`]
+        : []),
     ],
     publish: async (nodes) => {
       const changing = new Set([...nodes].filter((node) => chosen.has(node)));

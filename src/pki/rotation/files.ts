@@ -218,7 +218,12 @@ function findProblems(source: Source, keys: RotatedKeys): ReadonlyMap<string, st
   return problems;
 }
 
-function checkKeyOrCertificate(source: Source, keys: RotatedKeys, side: Side, kind: 'key' | 'certificate'): string | undefined {
+function checkKeyOrCertificate(
+  source: Source,
+  keys: RotatedKeys,
+  side: Side,
+  kind: 'key' | 'certificate',
+): string | undefined {
   const { store, journal, subject, paths, probe } = source;
   const { state, fingerprints, damage } = probe(paths[kind][side]);
   const { fingerprint, hasKey } = keys[side];

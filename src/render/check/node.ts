@@ -188,7 +188,8 @@ export function checkEtcdImage({ cluster, node }: NodeInput): readonly Diagnosti
 }
 
 /** Directories of the system or of other programs, which etcd must not use. */
-const FOREIGN_DIRS = `/bin /boot /dev /etc /lib /lib32 /lib64 /libx32 /proc /sbin /sys /usr /var/log /opt/cni ${NODE_STATE}
+const FOREIGN_DIRS =
+  `/bin /boot /dev /etc /lib /lib32 /lib64 /libx32 /proc /sbin /sys /usr /var/log /opt/cni ${NODE_STATE}
   /var/lib/kubelet /var/lib/containerd /var/lib/containers /var/lib/crio /var/lib/docker /var/lib/cni /var/lib/dpkg /var/lib/rpm
   /var/lib/systemd`.split(/\s+/);
 

@@ -130,7 +130,9 @@ export const BLOCK_HELPERS = {
         // A tag that is alone on its line (`isLine`) loses its line break. If the partial's text does not end with one either,
         // it gets a mark, so that `fill.ts` can warn. `\udffe…;` is that mark from a nested partial.
         const lacksLineBreak = isLine && !/(?:^|\n|\udffe\d+;)$/u.test(text.replace(LINE_MARKS, ''));
-        return indented(state, call, text, indent) + (lacksLineBreak ? openLineMark(state.openLines.push(call) - 1) : '');
+        return (
+          indented(state, call, text, indent) + (lacksLineBreak ? openLineMark(state.openLines.push(call) - 1) : '')
+        );
       });
     } catch (error) {
       if (error instanceof FillError) throw error;

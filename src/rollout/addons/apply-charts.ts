@@ -239,7 +239,9 @@ async function upgrade(chartRun: ChartRun): Promise<void> {
   const adoptedFromAddonFiles = adopted.filter(({ object }) => isInInventory(inventory, object));
   // "Adopted" objects existed before they moved into the release, so a rollback must not delete them. Objects that an
   // interrupted run has created for this release look the same, and are left out.
-  const preexisting = adopted.filter((each) => adoptedFromAddonFiles.includes(each) || owningRelease(each.live) !== name);
+  const preexisting = adopted.filter(
+    (each) => adoptedFromAddonFiles.includes(each) || owningRelease(each.live) !== name,
+  );
   await updateRecord(chartRun, {
     isUnfinished: true,
     fallback: fallback ? { revision: fallback.version, digest: before?.digest } : before?.fallback,

@@ -83,7 +83,9 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
   }
   if (!failed.length) return;
 
-  const reports = await Promise.all(failed.map(({ step, pending }) => describeFailure(step, pending, hasAnyNodeFailed)));
+  const reports = await Promise.all(
+    failed.map(({ step, pending }) => describeFailure(step, pending, hasAnyNodeFailed)),
+  );
   const timedOut = failed.some(({ pending }) => anyTimedOut(pending));
   const { failure, hint } = renewsExpired ? NOT_HEALTHY : NOT_STARTED;
   throw new BootstrapError('failed', [failure, ...reports].join('\n'), { hint, timedOut });

@@ -145,7 +145,11 @@ function planRemoval(input: FileChangesInput, entry: IndexEntry): FileChange {
  * secret. The last case does not apply to manifests, whose diffs hide each secret. The contents decide, because a file of
  * another tool has no record of its secrets: kubeadm's controller-manager.conf contains a private key.
  */
-function mayRevealSecret({ path, effect }: Pick<NodeFile, 'path' | 'effect'>, before = NOTHING, after = NOTHING): boolean {
+function mayRevealSecret(
+  { path, effect }: Pick<NodeFile, 'path' | 'effect'>,
+  before = NOTHING,
+  after = NOTHING,
+): boolean {
   const old = secrecyOf({ kind: 'file', path, content: before });
   const next = secrecyOf({ kind: 'file', path, content: after });
   if (holdsKey(before.toString('latin1')) || next === 'certain') return true;

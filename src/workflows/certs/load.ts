@@ -162,7 +162,8 @@ function affectsCertificates(workspace: Workspace, { cluster, diagnostics, omitt
   const paths = errorsIn(diagnostics).map(({ at }) => at?.path ?? '');
   const cannotAffectCertificates = (path: string) => effectOnCertificates(path) === 'none';
   // `omitted` has the paths of invalid fields that were left out to load the cluster
-  if (paths.some((path) => effectOnCertificates(path) === 'keys') || !omitted.every(cannotAffectCertificates)) return true;
+  if (paths.some((path) => effectOnCertificates(path) === 'keys') || !omitted.every(cannotAffectCertificates))
+    return true;
 
   const store = openPkiStore(workspace.dir);
   if (!store.read('ca.crt')) return true;

@@ -52,7 +52,9 @@ export async function previewWithoutKeys(
   // the files that can be compared: all but the secret ones, and certificates that are empty because they do not exist
   const placed = fileSets.map((fileSet) => ({
     ...fileSet,
-    files: fileSet.files.filter((file) => !isOmitted(file) && (file.content.length || !isCertificateOrPublicKey(file.path))),
+    files: fileSet.files.filter(
+      (file) => !isOmitted(file) && (file.content.length || !isCertificateOrPublicKey(file.path)),
+    ),
   }));
 
   const recorded = recordedObjects(root);

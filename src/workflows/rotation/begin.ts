@@ -82,7 +82,8 @@ export async function beginRotation(
   await rejectTrustBypasses(run);
   for (const given of settings.given) rejectSameTrust(given, store);
   // a rotation that is only prepared has reached no node yet. It is reused, unless its new keys no longer fit
-  const isResumed = journal !== undefined && !hasOutdatedEncryption(journal, config.cluster) && !isInUse(store, journal);
+  const isResumed =
+    journal !== undefined && !hasOutdatedEncryption(journal, config.cluster) && !isInUse(store, journal);
   const begun = isResumed ? journal : await prepareJournal(run, listsFiles, usesSsh);
 
   // no node has the prepared CAs yet, so those of --new-ca (`given`) can still replace them. Their recorded fingerprints

@@ -91,7 +91,9 @@ export async function readPodLogs(run: Run, context: PodsContext, request: PodLo
   const { name, follow, show, isNodeChosen, ...logOptions } = request;
   const declared = wanted.declared.map(({ podName }) => podName);
   const declaredPod = isNodeChosen ? undefined : findPod(name, declared, nodes);
-  const assigned = nodes.filter((node) => wanted.declared.some((pod) => pod.podName === declaredPod && pod.node === node));
+  const assigned = nodes.filter((node) =>
+    wanted.declared.some((pod) => pod.podName === declaredPod && pod.node === node),
+  );
   // all selected nodes, unless it is known which of them should run the pod
   const machines = new Set(assigned.length ? assigned : nodes);
 

@@ -177,7 +177,7 @@ function allValidText({ rows, now, live, expiresWithin }: Overview, inFiles: rea
   const verdict = first.isOfExternalEtcd ? 'none is due for renewal' : `none expires within ${expiresWithin}`;
   const extended = rows.filter(({ facts }) => facts?.isExtendable).length;
   const others = extended ? `; nodes extend ${extended}, and of the others` : '';
-return `${where}${count(rows.length + inFiles.length, 'certificate')}${others}, ${verdict}: ${end}`;
+  return `${where}${count(rows.length + inFiles.length, 'certificate')}${others}, ${verdict}: ${end}`;
 }
 
 function checkData(

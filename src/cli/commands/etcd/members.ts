@@ -7,13 +7,18 @@ import { onEtcd } from './connect.ts';
 
 /** `etcd members`: lists the members with their role, health and database size. */
 export function etcdMembers(options: CommonOptions): Promise<number> {
-  return onEtcd(options, 'etcd members', { isChange: false, fallsBackToApi: true }, async (_run, { readView }, { io }) => {
-    const { members } = await readView();
-    io.result(members.map(memberData), () =>
-      table(['MEMBER', 'ID', 'ROLE', 'STATE', 'LAG', 'DATABASE', 'IN USE', 'VERSION'], members.map(memberRow)),
-    );
-    return 0;
-  });
+  return onEtcd(
+    options,
+    'etcd members',
+    { isChange: false, fallsBackToApi: true },
+    async (_run, { readView }, { io }) => {
+      const { members } = await readView();
+      io.result(members.map(memberData), () =>
+        table(['MEMBER', 'ID', 'ROLE', 'STATE', 'LAG', 'DATABASE', 'IN USE', 'VERSION'], members.map(memberRow)),
+      );
+      return 0;
+    },
+  );
 }
 
 const hexId = (id: string): string => BigInt(id).toString(16);

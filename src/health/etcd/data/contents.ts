@@ -116,7 +116,11 @@ function hasherOf(writes: readonly Write[]): SnapshotContents['hash'] {
 }
 
 /** Adds the checksums of the writes that were current at any time between two revisions. */
-function checksumOfRange(revisions: Float64Array, ends: Float64Array, checksums: Uint32Array): SnapshotContents['hash'] {
+function checksumOfRange(
+  revisions: Float64Array,
+  ends: Float64Array,
+  checksums: Uint32Array,
+): SnapshotContents['hash'] {
   return (from, to) =>
     checksums.reduce((sum, checksum, i) => {
       const wasCurrent = (revisions[i] ?? 0) <= to && (ends[i] ?? 0) > from;

@@ -158,7 +158,8 @@ async function decideTurn(run: Run, request: DeliveryRequest, observed: Observed
     const report = reports.get(fileSet.node);
     return report ? [{ fileSet, report }] : [];
   });
-  const incomplete = reported.find(({ fileSet, report }) => !isReportSufficient(observed, fileSet, report))?.fileSet.node;
+  const incomplete = reported.find(({ fileSet, report }) => !isReportSufficient(observed, fileSet, report))?.fileSet
+    .node;
   // A connection may fail once, so the first missing or incomplete report only causes another round.
   if ((missing.length || incomplete) && !progress.wasIncomplete)
     return { progress: { ...progress, wasIncomplete: true } };
@@ -203,7 +204,11 @@ async function decideTurn(run: Run, request: DeliveryRequest, observed: Observed
  * report will be, because its script is written with what this one has shown.
  * @throws BootstrapError `locked` if another command is changing the node
  */
-function isReportSufficient({ locked, controlPlane, progress }: Observed, fileSet: NodeFiles, report: NodeReport): boolean {
+function isReportSufficient(
+  { locked, controlPlane, progress }: Observed,
+  fileSet: NodeFiles,
+  report: NodeReport,
+): boolean {
   const { node } = fileSet;
   const { lock } = report.facts;
   if (!locked.includes(node)) return true;

@@ -55,7 +55,12 @@ function encodeAs(document: Buffer, form: Form, provider: CloudProvider, format:
   if (fits(unsplit, provider) || payloadStart < 0) return unsplit;
 
   // text and base64 compress better apart. cloud-init reads all members of a gzip file (RFC 1952, section 2.2)
-  const split = encodeParts([document.subarray(0, payloadStart), document.subarray(payloadStart)], form, provider, format);
+  const split = encodeParts(
+    [document.subarray(0, payloadStart), document.subarray(payloadStart)],
+    form,
+    provider,
+    format,
+  );
   return split.counted < unsplit.counted ? split : unsplit;
 }
 

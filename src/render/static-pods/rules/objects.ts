@@ -66,7 +66,11 @@ const podSpec: ObjectRule = (spec, { minor }) => {
     ...report(spec, 'containers', hasOnlyInit && 'a pod needs a container'),
     ...unsupported.flatMap((field) => report(spec, field, withHint('cannot be set in a static pod', 'remove it'))),
     ...needHostUsers.flatMap((field) => report(spec, field, 'cannot be true with hostUsers: false')),
-    ...report(spec, 'shareProcessNamespace', sharesBothPidNamespaces && withHint('cannot be true with hostPID', 'remove it')),
+    ...report(
+      spec,
+      'shareProcessNamespace',
+      sharesBothPidNamespaces && withHint('cannot be true with hostPID', 'remove it'),
+    ),
     ...report(spec, 'hostnameOverride', hasHostnameConflict && `cannot be set together with ${setsHostname}`),
     ...report(spec, 'dnsPolicy', lacksServer && 'None needs an address in dnsConfig.nameservers'),
     ...report(spec, 'dnsConfig.nameservers', servers > 3 && 'must not have more than 3 addresses'),

@@ -14,7 +14,11 @@ import type { PlannedTask, Task } from '../task.ts';
  * @param onlyWarns no finding blocks the change
  * @param blocksOnQuestions whether findings that only ask for a setting (`isQuestion`) block it like other errors
  */
-export async function preflightTask(input: TaskInput, onlyWarns: boolean, blocksOnQuestions = true): Promise<PlannedTask> {
+export async function preflightTask(
+  input: TaskInput,
+  onlyWarns: boolean,
+  blocksOnQuestions = true,
+): Promise<PlannedTask> {
   const { config, machines, newMachines, connections, signal } = input;
   const machinesToCheck = machines.filter(({ name }) => newMachines.has(name));
 
