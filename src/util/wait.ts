@@ -29,7 +29,7 @@ export type Watch = (onChange: () => void, signal: AbortSignal) => () => boolean
 
 export interface WaitOptions {
   readonly seconds: number;
-  /** The longest pause between two checks in milliseconds; default 1000. */
+  /** The longest pause between two checks in milliseconds. Default: 1000, or `WATCHED_PAUSE_MS` while a watch works. */
   readonly pauseMs?: number | undefined;
   /** Each change repeats the check at once. Also set `pauseMs` if the check depends on something that is not watched. */
   readonly watch?: Watch | undefined;

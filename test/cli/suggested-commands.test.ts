@@ -49,3 +49,13 @@ test('the commands in the description of a field select the cluster, and a secre
   const preview = await bootstrapHere(dir, 'render', '--dir', 'prod', '--dry-run', '--set', token);
   expect(preview.stdout).toContain('etcd restarts: --initial-cluster-token changes');
 });
+
+test('a rollback that names other CAs than the rotation gets the command for its rollback, not for resuming it', async () => {
+  const dir = emptyDir();
+  await bootstrapHere(dir, 'init', ...HA_OPTIONS);
+  await bootstrapHere(dir, 'certs', 'rotate-ca', 'etcd');
+
+  const { status, stderr } = await bootstrapHere(dir, 'certs', 'rotate-ca', 'all', '--rollback', '--dry-run');
+  expect(status).toBe(76);
+  expect(stderr).toContain('bootstrap certs rotate-ca etcd --rollback --apply`');
+});

@@ -161,7 +161,7 @@ function moveLines(state: EtcdDataState, move: Move): readonly string[] {
   ];
 }
 
-/** Describes the state of the etcd data. Its kind names what is lost: the `quorum`, `all` usable data, or `none`. */
+/** Describes the state of the etcd data. Its kind names what is lost (the `quorum`, `all` usable data, or `none`), or is `unfinished`. */
 function stateLines(state: EtcdDataState): readonly string[] {
   switch (state.kind) {
     case 'quorum':

@@ -11,7 +11,7 @@ import { canonicalQuantity, compareQuantities, isQuantity, thousandthsOf } from 
 import { availabilityIn, type Histories, type Program } from '../versions/history.ts';
 
 /**
- * Checks the names and types of fields against the tables in `data/`. It is written for KubeletConfiguration; `rules/documents.ts` also
+ * Checks the names, types, limits and feature gates of fields against the tables in `data/`. It is written for KubeletConfiguration; `rules/documents.ts` also
  * uses it for the configuration files of other components.
  */
 
@@ -26,7 +26,7 @@ type Path = readonly (string | number)[];
 
 /**
  * Checks a KubeletConfiguration. The kubelet only logs unknown fields and ignores them (pkg/kubelet/kubeletconfig/util/codec), so
- * they are errors here.
+ * they are errors here. Fields of later Kubernetes versions cause only a warning.
  */
 export function checkKubeletConfig(
   kubelet: Program,

@@ -1,6 +1,6 @@
 import { exactInteger } from '../../util/json.ts';
 
-/** How Go programs parse values from the command line. All functions return undefined for values that Go rejects. */
+/** How Go programs read values, such as booleans, numbers, URLs and regular expressions. A parser returns undefined if Go rejects the value. */
 
 const BOOLS = new Map([
   ...['1', 't', 'T', 'TRUE', 'true', 'True'].map((word) => [word, true] as const),

@@ -90,7 +90,10 @@ function isBehind({ subjects, records }: Journal, last: RenderedPhase): boolean 
   return hasSameSubjects && last.direction === 'forward' && !records.some(({ phase }) => phase === last.phase);
 }
 
-/** Whether the keys prove that `pki/` is in this phase. The description of a generation only says which phase to try. */
+/**
+ * Whether `pki/` needs a journal for this phase. Usually, its keys show that it is in the phase. The description of a generation only
+ * says which phase to try.
+ */
 function isInPhase(
   store: PkiStore,
   cluster: Cluster | undefined,

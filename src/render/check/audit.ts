@@ -18,8 +18,8 @@ import { settingPath } from './place.ts';
 /** Evaluates the checks of the CIS Kubernetes Benchmark (`kubernetes/cis-checks.ts`) on the files of one node. */
 
 /**
- * `fail`: an automated check of the benchmark fails. `warn`: a manual check whose recommendation is not followed. `review`: must
- * be checked manually. `none`: not applicable.
+ * `fail`: an automated check of the benchmark fails. `warn`: a manual check whose recommendation is not followed, or a result
+ * that is unknown. `review`: must be checked manually. `none`: not applicable.
  */
 export type Verdict = 'pass' | 'fail' | 'warn' | 'review' | 'none';
 
@@ -94,7 +94,7 @@ const COMMAND_WORD = /"(?:[^"\\]|\\.)*"|\S+/g;
 function kubeletIn({ files }: NodeFiles) {
   if (!files.some(({ path }) => path === KUBELET_CONFIG)) return undefined;
 
-  // systemd reads drop-ins in the order of their names, as sorted here, and uses the last command (systemd.unit(5))
+  // systemd reads drop-ins in the order of their names, like `files`, and uses the last command (systemd.unit(5))
   const units = files.filter(({ path }) => isKubeletUnit(path)).map(({ content }) => `${content}\n`);
   const commands = units.join('').matchAll(EXEC_START);
   const command = [...commands].at(-1)?.[1]?.replaceAll('\\\n', ' ') ?? '';
@@ -140,7 +140,7 @@ interface Observation {
   readonly isRight: boolean | undefined;
 }
 
-/** The settings of a process, from flags or its configuration; undefined if it does not run here. */
+/** The result of a check of one setting, from the flags or the configuration of a process; undefined if that does not run here. */
 function observeSetting(check: CisCheck, { fileSet, pods, kubelet, proxy }: Subject): Observation | undefined {
   const { on, flag = '', field = '', value } = check;
   if (on === 'kube-proxy') {

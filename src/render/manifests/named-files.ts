@@ -3,7 +3,7 @@ import { isList, isMap, type Json, listAt, textAt } from '../../util/json.ts';
 
 /** Finds the files that a configuration file refers to, such as the certificates in a kubeconfig. A process reads those too. */
 
-/** Returns the parsed content of a file of the node; undefined if it is not rendered or refers to no other files. */
+/** Returns the parsed content of a file of the node; undefined if it is missing, or is a user's file that names no other file. */
 export type ReadData = (path: string) => Json | undefined;
 
 /** Reads the documents that are rendered for the node, and the user's files. */

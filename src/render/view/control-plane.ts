@@ -50,8 +50,8 @@ import { KUBELET_DROP_IN_SOURCES } from './kubelet.ts';
 
 /**
  * The variables ("views") for the templates in `templates/manifests`, one for each control-plane component. Each view is
- * followed by its `…_SOURCES`: the fields of the cluster file from which each variable is computed, so that a flag can be traced
- * to its setting.
+ * followed by its `…_SOURCES`: for each variable, the fields of the cluster file that `explain` and errors name as the origin
+ * of a flag. `[]` names none.
  */
 
 function apiServerView({ cluster, node }: ViewInput) {
@@ -78,7 +78,7 @@ function apiServerView({ cluster, node }: ViewInput) {
     // --authorization-mode cannot be combined with --authorization-config (as in kubeadm)
     setsAuthorizationMode: !argValue(extraArgs, 'authorization-config'),
     ...shutdownView(cluster, node),
-    // users' copies of earlier templates add NET_BIND_SERVICE only if this is set, but the image always needs it
+    // always true, and kept only because users' copies of earlier templates add NET_BIND_SERVICE only if this is set, but the image always needs it
     isPortLow: true,
   };
 }

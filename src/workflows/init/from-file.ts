@@ -1,6 +1,6 @@
 /**
- * `init` in a directory that already has a cluster file. The file is kept, and the options must agree with it, so that
- * `init` can be repeated.
+ * `init` in a directory that already has a cluster file. The file is kept, so that `init` can be repeated. Options
+ * that contradict it are rejected, except for the settings of `--nodes`, which only cause a note.
  */
 
 import { existsSync, lstatSync } from 'node:fs';
@@ -125,7 +125,7 @@ function conflict(shown: string, difference: string): BootstrapError {
   });
 }
 
-/** The first difference between the options and the existing file. */
+/** The first difference between the options and the existing file, in the name, the endpoint, the load balancer or the nodes. */
 function findDifference(tree: Tree, options: ClusterDescription): string | undefined {
   const compareValue = (option: string, given: string | undefined, path: readonly string[], byDefault?: string) => {
     const found = asText(at(tree, path)) ?? byDefault;

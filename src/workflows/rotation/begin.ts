@@ -218,7 +218,10 @@ function rejectOtherRotation(journal: Journal | undefined, subjects: readonly Su
     journal.subjects.length === subjects.length && subjects.every((subject) => journal.subjects.includes(subject));
   if (!same) {
     const message = `a rotation of ${subjectsText(journal.subjects)} is in progress (phase "${currentRecord(journal).phase}")`;
-    const hint = `finish it first: ${suggest(`${commandOf(journal.subjects)} ${resumeOption(journal)}`)}`;
+    // resuming could pass the last phase that can be rolled back, so the advice keeps the direction that the user wants
+    const option = rollback || isRollback(journal) ? ' --rollback' : '';
+    const command = suggest(`${commandOf(journal.subjects)}${option} ${resumeOption(journal)}`);
+    const hint = rollback ? `to roll it back, run ${command}` : `finish it first: ${command}`;
     throw new BootstrapError('refused', message, { hint });
   }
 

@@ -53,7 +53,7 @@ export async function listUpdateRecords(api: ApiClient): Promise<UpdateRecords> 
 /**
  * Moves the baseline of an unfinished update to the Nodes. Earlier releases kept it in the cluster-wide test record, which
  * does not show which nodes the update had reached.
- * @param untouched the Nodes that still need their update and are not cordoned. All others get a record
+ * @param untouched the Nodes that still need their update and are not cordoned. The other nodes of the baseline get a record
  */
 export async function migrateUpdateBaseline(api: ApiClient, untouched: readonly string[]): Promise<void> {
   const old = await readTestRecord(api);
@@ -63,7 +63,7 @@ export async function migrateUpdateBaseline(api: ApiClient, untouched: readonly 
   const nodes = listNodesOfSteps(old.passed).filter((node) => !skipped.has(node.toLowerCase()));
   await mapConcurrent(nodes, (node) => writeUpdateRecord(api, node, old));
 
-  // the new records lead to these failures again, after the interrupted step is finished
+  // drop the failures that the interruption has caused: the new records lead to them again, after that step is finished
   const failures = old.failures.filter(({ isFromInterruption }) => !isFromInterruption);
   await writeTestRecord(api, withoutBaseline({ ...old, failures }));
 }

@@ -269,7 +269,7 @@ export function olderKubeletNotes({
 }
 
 /** The host of the API, if the running kubelet connects to it through an HTTP proxy. */
-export function proxiedApiHost({ machine }: NodeState, desired: NodeFiles | undefined): string | undefined {
+function proxiedApiHost({ machine }: NodeState, desired: NodeFiles | undefined): string | undefined {
   const [record] = machine.get('kubelet-http-proxy') ?? [];
   if (!record) return undefined;
 
@@ -280,7 +280,7 @@ export function proxiedApiHost({ machine }: NodeState, desired: NodeFiles | unde
 }
 
 /** A proxy may be able to reach the API, so it is only suspected if a healthy kubelet does not report. */
-export function httpProxyFindings(seen: NodeState, desired: NodeFiles | undefined): readonly Finding[] {
+function httpProxyFindings(seen: NodeState, desired: NodeFiles | undefined): readonly Finding[] {
   if (!seen.health.kubelet?.ok || seen.heartbeat?.kind !== 'silent' || seen.object === 'missing') return [];
 
   const host = proxiedApiHost(seen, desired);

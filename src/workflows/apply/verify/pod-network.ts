@@ -38,7 +38,7 @@ const ERROR_GRACE_SECONDS = scaled(120);
 /** Seconds after which the nodes probe the network, although no pod of cluster DNS is up. */
 const DNS_START_SECONDS = 20;
 
-/** Makes every `apply` check the pod network, until the check has passed. */
+/** Records in the API that the pod network must be checked. A later `apply` for all nodes then checks it, if this one does not. */
 export async function schedulePodNetworkCheck(api: ObjectApi, retry: RetryOptions): Promise<void> {
   await annotateRecord(api, 'pod-network', 'pending', retry);
 }
@@ -133,7 +133,7 @@ async function awaitPodNetwork(context: TaskContext, input: TaskInput): Promise<
   return false;
 }
 
-/** Waits until one is up or has failed. Probes cannot pass before that, and their processes would delay the pods that are starting. */
+/** Waits until a CoreDNS pod is up or has failed. Probes cannot pass before that, and their processes would delay the pods that are starting. */
 async function awaitDnsPod({ run, times }: TaskContext, cluster: Cluster, api: ApiClient): Promise<void> {
   const check = async () => {
     const input = await readNetworkInput({ cluster, api, settleMs: MIN_READY_MS, signal: run.signal });
