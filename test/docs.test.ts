@@ -88,7 +88,7 @@ describe('commands', () => {
     [/rotation\/(?:prepare|restarts-ahead|bypasses)/, ['certs rotate-ca']],
     [/rotation\/(?:findings|manual)|certs\/(?:rotate|next-phase)/, ROTATIONS],
     // the second one names `bootstrap apply` before its options
-    [/prepare\/commit|rules\/network/, ['apply']],
+    [/prepare\/commit|rules\/(?:network|api-endpoint)/, ['apply']],
     [/change-cluster-file|change-file/, FILE_CHANGES],
     [/rollout\/drain/, [...APPLYING, ...MAINTENANCE]],
     [/smoke-test\/baseline/, [...APPLYING, 'nodes reboot', 'nodes update']],

@@ -196,7 +196,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const units = join(node.root, 'etc/systemd/system');
       mkdirSync(join(node.root, 'var/lib/bootstrap'), { recursive: true });
       const logState =
-        'echo "$1" >>"$BOOTSTRAP_NODE_ROOT/log"; systemctl is-active kubelet >>"$BOOTSTRAP_NODE_ROOT/log"';
+        'echo "$1" >>"$BOOTSTRAP_NODE_ROOT/timer-log"; systemctl is-active kubelet >>"$BOOTSTRAP_NODE_ROOT/timer-log"';
       writeFileSync(join(node.root, 'var/lib/bootstrap/node.sh'), logState);
       const service = (verb: string) =>
         `[Service]\nType=oneshot\nExecStart=/bin/sh /var/lib/bootstrap/node.sh ${verb}\n`;

@@ -12,6 +12,7 @@ import { readSettings } from '../../../src/rules/settings.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { bootstrapHere, emptyDir, filesOf } from '../../support/cli.ts';
 import { offlineCluster } from '../../support/offline-cluster.ts';
+import { printed } from '../../support/printed.ts';
 
 /** Ann's directory, and a copy of it. */
 export async function copies(more: object = {}, init = 'init') {
@@ -65,6 +66,6 @@ export async function verdict(dir: string, reports: string, node = 'cp1', from =
     return 'accepted';
   } catch (error) {
     if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
-    return `${error.message} ${error.hint}`;
+    return printed(`${error.message} ${error.hint}`);
   }
 }
