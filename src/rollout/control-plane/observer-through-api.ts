@@ -30,7 +30,8 @@ export function observerThroughApi(access: ApiAccess): Pick<Observer, 'cluster' 
     cluster: async () => {
       await using etcd = await forwardToEtcd(api, rendered, signal);
       const [reports, readyApis] = await Promise.all([etcd.reports(), findReadyApis(access)]);
-      return clusterView(etcdView(reports), readyApis, nodes, cluster.etcd.kind === 'local');
+      const view = clusterView(etcdView(reports), readyApis, nodes, cluster.etcd.kind === 'local');
+      return view;
     },
 
     moveLeader: async (node) => {

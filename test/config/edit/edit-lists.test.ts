@@ -208,7 +208,7 @@ describe('text that cannot be edited safely', () => {
     const byHand = 'add `- {source: new.yaml, nodes: [cp1, cp2]}` to spec.staticPods in an editor';
     expect(printed(refusal(() => add(alias)))).toBe(`${at}${byHand}, then run \`bootstrap apply\``);
     for (const action of [() => remove(alias), () => set(alias, { stopped: true })])
-      expect(refusal(action)).toBe(`${at}change it in an editor, then run \`bootstrap apply\``);
+      expect(printed(refusal(action))).toBe(`${at}change it in an editor, then run \`bootstrap apply\``);
     const item = 'x: &pod {source: a}\nspec:\n  staticPods:\n    - *pod\n    - source: b\n';
     expect(refusal(() => set(item, { stopped: true }))).toContain(head);
     expect(remove(item)).toBe(item.replace('    - *pod\n', ''));

@@ -137,7 +137,7 @@ test('a removed member does not return with its old data, and the membership doe
     }
   };
   expect(printed(refusal('cp1', 'cp4'))).toMatch(/its old data \| `bootstrap nodes replace cp4` .* adds a new member$/);
-  expect(refusal('cp4', 'cp5')).toMatch(
+  expect(printed(refusal('cp4', 'cp5'))).toMatch(
     /^cp4 and cp5 have .* are .* their old data \| `bootstrap recover` .* new members$/,
   );
 });

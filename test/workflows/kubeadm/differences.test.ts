@@ -112,7 +112,7 @@ test('manual changes become settings that reproduce them, and the others are lis
         path: 'spec.containers[0].livenessProbe',
         origin: { place: { file: 'cp1:kube-apiserver.yaml', line: 45 } },
       },
-      why: expect.stringContaining('spec.patches'),
+      message: expect.stringContaining('spec.patches'),
     },
   ]);
   const changed = Object.entries(fields).reduce<Tree>(

@@ -95,7 +95,7 @@ test.each([
   [dropIn('ExecStart=\nExecStart=/usr/bin/kubelet', 'override'), `${DROP_INS}/override.conf`, 'it overrides'],
 ])('what is not carried over is named with its file: %j', (files, path, why) => {
   expect(taken(files).left).toMatchObject([
-    { at: { origin: { place: { file: `cp1:${path}` } } }, why: expect.stringContaining(why) },
+    { at: { origin: { place: { file: `cp1:${path}` } } }, message: expect.stringContaining(why) },
   ]);
 });
 
@@ -121,7 +121,7 @@ test.each([CONFIG, '/etc/kubelet.yaml'])(
       criSocket: CRIO,
     });
     expect(found.left.filter(({ at }) => at.path !== 'config')).toMatchObject([
-      { at: { path: 'v' }, why: expect.stringContaining('does not have this value') },
+      { at: { path: 'v' }, message: expect.stringContaining('does not have this value') },
     ]);
 
     const content = Buffer.from('[Service]\nExecStart=\nExecStart=/usr/bin/kubelet \\\n    --root-dir=/data\n');

@@ -14,7 +14,7 @@ test.each([
     const { nodes } = await planKubeletChange({ maxPods: 200 }, { maxPods }, origin);
     return findCapacityChange(nodes[0] as never);
   };
-  expect(await rejectionsOf(100)).toMatchObject([{ way: expect.stringContaining(way) }]);
+  expect(await rejectionsOf(100)).toMatchObject([{ hint: expect.stringContaining(way) }]);
   expect(await rejectionsOf(200)).toEqual([]);
 });
 
