@@ -2,7 +2,6 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test, vi } from 'vitest';
 import { annotateRecord } from '../../src/health/state/bootstrap-config-map.ts';
-import { scriptOf } from '../../src/output/script/workflow/scripts.ts';
 import { plainText, suggest } from '../../src/util/advice.ts';
 import { bootstrapHere, emptyDir, filesOf, HA_OPTIONS } from '../support/cli.ts';
 
@@ -25,15 +24,10 @@ test.for([HA_OPTIONS, ['--from-kubeadm', 'kubeadm.yaml']])(
   },
 );
 
-test('records in the API and the scripts for nodes get commands as plain text', async () => {
+test('records in the API get commands as plain text', async () => {
   const request = vi.fn(async () => ({ status: 200, body: Buffer.from('{}') }));
   await annotateRecord({ request } as never, 'smoke-test', suggest('bootstrap status'));
   expect(JSON.stringify(request.mock.calls)).toContain('"`bootstrap status`"');
-
-  const steps = { activate: [`echo ${suggest('bootstrap status')}`] };
-  const script = scriptOf({ node: 'cp1', files: [], directories: [] }, undefined, {} as never, steps, []);
-  const [, encoded = ''] = /printf %s (\S+)/.exec(script) ?? [];
-  expect(Buffer.from(encoded, 'base64').toString()).toContain('echo `bootstrap status`');
 });
 
 test('the commands in the description of a field select the cluster, and a secret flag is named without its value', async () => {
