@@ -62,5 +62,5 @@ export const editCommands = (text: string, edit: (line: string) => string): stri
 /** Puts `there` in the place of {@link onNode}, for this node. */
 export const withThereFor = (name: string, text: string): string => text.replaceAll(onNode(name), 'there');
 
-/** A message with its suggestions as they were written: for JSON, logs and everything that is stored. */
+/** Removes the markers from a message: for JSON, logs and everything that is stored. */
 export const plainText = (text: string): string => text.replace(MARKERS, '');

@@ -144,7 +144,7 @@ test('the error lists all rejected fields with alternatives', () => {
     rejectAll([
       { field: 'spec.etcd.local.dataDir', message: 'cp1: one' },
       { field: 'spec.etcd.local.dataDir', message: 'cp2: two' },
-      { field: 'spec.nodes[].role', message: 'cp3 is no control-plane node any more' },
+      { field: 'spec.nodes[].role', message: 'cp3 is no longer a control-plane node' },
       { field: 'spec.kubernetesVersion', message: 'two minors at once', hint: 'take v1.37 first' },
     ]);
   expect(refusal).toThrow(
@@ -152,7 +152,7 @@ test('the error lists all rejected fields with alternatives', () => {
   spec.etcd.local.dataDir: cp1: one
   spec.etcd.local.dataDir: cp2: two
     keep the path. To move to a new disk, copy the data to the disk, mount the disk at the same path and run ${suggest('bootstrap apply')}
-  spec.nodes[].role: cp3 is no control-plane node any more
+  spec.nodes[].role: cp3 is no longer a control-plane node
     1. remove the node from the cluster file and run ${suggest('bootstrap apply')}
     2. run ${suggest('bootstrap reset --node NAME')}
     3. add the node again as a worker

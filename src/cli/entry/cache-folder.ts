@@ -40,7 +40,7 @@ export const isPrivate = ({ uid, mode }: { readonly uid: number; readonly mode: 
 function protectedFolder(path: string, creates: number): string {
   if (creates && !lstatSync(path, { throwIfNoEntry: false })) {
     const parent = protectedFolder(dirname(path), creates - 1);
-    // with `recursive`, it is no error if a parallel run was faster
+    // `recursive` also accepts a folder that a parallel run has just created
     mkdirSync(join(parent, basename(path)), { recursive: true, mode: 0o700 });
   }
 

@@ -78,7 +78,7 @@ export function compareAuthority(row: CertificateRow, input: AgreementInput): Ag
   if (!expectedOn.length || !facts) return undefined;
 
   const reached = expectedOn.filter(({ state }) => isReached(state));
-  // without SSH, the files cannot be read, so there is no result
+  // without SSH, the files cannot be read, so they are not compared
   if (expectedOn.some(({ state }) => state.contact.kind === 'api')) return undefined;
   if (!reached.length) return agreement('unreachable');
 

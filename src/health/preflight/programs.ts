@@ -29,7 +29,7 @@ function checkRuntimeSocket({ cluster, node, value, error }: CheckContext): void
   if (!why) return;
 
   const { criSocket } = node.kubelet;
-  // `unknown service` comes from a containerd that runs with its CRI plugin disabled. A missing containerd is no problem if
+  // `unknown service` comes from a containerd that runs with its CRI plugin disabled. A missing containerd is accepted if
   // spec.packages will install it.
   const lacksContainerd = criSocket.includes('containerd') && !value('runtime') && !why.includes('unknown service');
   if (!lacksContainerd)

@@ -227,7 +227,7 @@ const coveredResources =
       const other = all.find((each, j) => {
         if (withGroupDot(name) === neverCovered) return false;
 
-        // `at[1]` is the index of the entry. A wildcard covers the resources of its own entry, and those of later entries. The
+        // `at[1]` is the index of the entry. A wildcard covers the resources of its own entry and of later entries. The
         // same wildcard in a later entry is covered too.
         const isSameEntry = each.at[1] === at[1];
         if (covers(each.name, name)) return isSameEntry || j < i;

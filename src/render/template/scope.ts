@@ -41,7 +41,7 @@ function factsOf(node: ClusterNode) {
 }
 
 /**
- * Whether a node is no real machine, but stands for all machines of a pool. Such a node is either not in `spec.nodes`, or
+ * Whether a node represents all machines of a pool, instead of one machine. Such a node is either not in `spec.nodes`, or
  * `groupEntry` has added it there with `--set`, with a kubelet that joins by a bootstrap token.
  */
 function isPlaceholder({ spec }: Cluster, { name, index, kubelet }: ClusterNode): boolean {

@@ -94,7 +94,7 @@ export async function writeSnapshot(dir: string, file: string, produce: (take: T
 }
 
 /**
- * The cluster and instance (see instances.ts) that a snapshot is from. The file name is used if there is no metadata, or if that
+ * The cluster and instance (see instances.ts) that a snapshot is from. The file name is used if the metadata is missing, or
  * does not know the instance (null). Metadata without the field is from before instances existed, which means ''.
  */
 export function originOf(file: string, note: SnapshotNote | undefined): Partial<BackupOrigin> | undefined {

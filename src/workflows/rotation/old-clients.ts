@@ -100,7 +100,7 @@ const VALIDITY_MS = 5 * 60_000;
 /**
  * Connects to every server that trusted an old CA, with a client certificate of that CA generated in memory. Each server must
  * also accept a valid one; otherwise a rejection would prove nothing.
- * @param input of the phase in which the old CA is no longer trusted
+ * @param input belongs to the phase that distrusts the old CA
  * @throws only if interrupted
  */
 export async function checkOldClients(

@@ -270,7 +270,7 @@ async function errorAfterStart(input: PodsInput, pod: Pod, container: ContainerS
   const { restarts, lastTermination } = mirrorPodOf(pod);
   const running = container.state?.running;
   // It is crashing if it has restarted, and has not run for a minute since. A container that has run longer is not: a restarted
-  // kubelet reports running containers as not ready until it has probed them. A restart by a reboot is no crash either.
+  // kubelet reports running containers as not ready until it has probed them. A restart by a reboot is not a crash either.
   const isCrashing = restarts > 0 && !isLongAgo(running?.startedAt) && !wasStoppedByReboot(pod);
   // a startup probe has its own time limit
   const awaitsStartupProbe = running !== undefined && container.started === false;

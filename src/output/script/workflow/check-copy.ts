@@ -179,7 +179,7 @@ async function rejectUnknownApi(
   const served = await servedCertificate('the API', { reach, name: identity, signal }).catch(ignoreProbeError);
   if (!served || lifeState(served, Date.now(), 0) !== 'ok') return;
   if (certificatesIn(ca).some((each) => isIssuedBy(served, each))) return;
-  // A CA that this directory has removed is no reason to reject: the machine was reverted, and is behind the directory.
+  // A CA that this directory has removed does not cause a rejection: the machine was reverted, and is behind the directory.
   const own = trust.get('kubernetes');
   if (own && isRemoved(originOf(served, own))) return;
 

@@ -17,7 +17,7 @@ interface PreparedUploads {
   readonly upload?: (documents: readonly UserData[]) => Promise<UploadExpiry>;
 }
 
-/** @throws BootstrapError `usage` if files must be uploaded, and there is no access key */
+/** @throws BootstrapError `usage` if files must be uploaded, but no access key is set */
 export async function prepareUploads(source: RenderedCluster, request: UserDataRequest): Promise<PreparedUploads> {
   const { settings, dryRun } = request;
   const { secrets } = settings;
