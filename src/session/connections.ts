@@ -1,3 +1,4 @@
+import { disposableRunDir } from '../util/run-program.ts';
 /** Opens the connections of a command to the nodes, and finds an API server through them. `session.ts` builds on it. */
 
 import type { ApiClient } from '../clients/api-client.ts';
@@ -31,7 +32,6 @@ import { toFact, valueIfKnown } from '../util/fact.ts';
 import { anyTimedOut, errorCheck, type FailedCheck, pendingText, prefixed } from '../util/failed-check.ts';
 import { mapInOrderOf } from '../util/order.ts';
 import { withResources } from '../util/resources.ts';
-import { makeRunDir, removeRunDir } from '../util/run-program.ts';
 import { secondsText } from '../util/text.ts';
 import { scaled } from '../util/timeouts.ts';
 import { checkResult, waitFor } from '../util/wait.ts';
@@ -205,7 +205,7 @@ export async function openTransports(
   { cluster, machines, needed }: Required<Pick<ConnectionsInput, 'cluster' | 'needed' | 'machines'>>,
 ): Promise<Transports> {
   await using resources = new AsyncDisposableStack();
-  const runDir = resources.adopt(makeRunDir(process.env['XDG_RUNTIME_DIR']), removeRunDir);
+  const runDir = resources.use(disposableRunDir(process.env['XDG_RUNTIME_DIR'])).path;
   const transports = new Map(
     allNodes(cluster)
       .filter(({ name }) => machines.has(name))

@@ -1,3 +1,4 @@
+import { disposableRunDir } from '../../util/run-program.ts';
 /** Connects to the etcd members without SSH, through the Kubernetes API. */
 
 import { join } from 'node:path';
@@ -13,7 +14,6 @@ import { nodeEndpoints } from '../../render/manifests/process.ts';
 import { nameOnNode } from '../../render/static-pods/static-pod.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { withResources } from '../../util/resources.ts';
-import { makeRunDir, removeRunDir } from '../../util/run-program.ts';
 import { credentials } from '../connect/find-api.ts';
 import { manifestsOf } from '../pods/desired.ts';
 import { etcdReport, type MemberReport } from './etcd-report.ts';
@@ -44,7 +44,7 @@ export async function forwardToEtcd(
   signal: AbortSignal,
 ): Promise<EtcdThroughApi & AsyncDisposable> {
   await using resources = new AsyncDisposableStack();
-  const runDir = resources.adopt(makeRunDir(process.env['XDG_RUNTIME_DIR']), removeRunDir);
+  const runDir = resources.use(disposableRunDir(process.env['XDG_RUNTIME_DIR'])).path;
   const members = new Map<string, ForwardedMember>();
   resources.defer(() => {
     for (const { client, forward } of members.values()) {
